@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/testsupport/long"
 	"github.com/shardfeed/shardfeed/pipeline"
 	"github.com/shardfeed/shardfeed/sampler"
 )
@@ -62,11 +63,15 @@ func optimizerSteps(t *testing.T, ranks []*pipeline.Pipeline, size, accumulation
 }
 
 func TestAccumulationMatchesOneLargeBatch(t *testing.T) {
+	isSelected := long.OneIn(t, 20)
 	for rows := range 38 {
 		for _, order := range []string{"shuffled", "torch", "streaming"} {
 			for _, tail := range []sampler.Tail{sampler.Pad, sampler.Drop, sampler.Uneven} {
 				for _, dropLast := range []bool{false, true} {
 					for _, shape := range [][3]int{{2, 2, 3}, {3, 2, 2}, {1, 2, 6}, {4, 1, 3}} {
+						if !isSelected() {
+							continue
+						}
 						cfg := pipeline.Config{Order: order, Tail: tail, DropLast: dropLast}
 						size := shape[1] * shape[2]
 						want := optimizerSteps(t, openRanks(t, rows, cfg, [3]int{shape[0], size, 1}), size, 1)

@@ -12,6 +12,7 @@ import (
 	"testing"
 
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/testsupport/long"
 	"github.com/shardfeed/shardfeed/internal/testsupport/testserver"
 	"github.com/shardfeed/shardfeed/pipeline"
 	"github.com/shardfeed/shardfeed/shards"
@@ -105,6 +106,7 @@ func (m machine) checkFitsInCache(order, size string) {
 // Open warns if the cache is large enough for one source on one rank, but not for all sources and ranks together. The
 // warning suggests a cache size and a sampling order, and either one must fix the problem.
 func TestSmallCacheWarningSuggestsWorkingSettings(t *testing.T) {
+	long.Test(t)
 	for name, c := range map[string]struct {
 		sources, files, ranks, perRank int
 		size                           string

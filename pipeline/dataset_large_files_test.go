@@ -11,12 +11,14 @@ import (
 	"testing"
 	"time"
 
+	"github.com/shardfeed/shardfeed/internal/testsupport/long"
 	"github.com/shardfeed/shardfeed/internal/testsupport/testserver"
 	"github.com/shardfeed/shardfeed/pipeline"
 	"github.com/shardfeed/shardfeed/shards"
 )
 
 func TestStreamingAssignsEachLargeFileToOneRank(t *testing.T) {
+	long.Test(t)
 	if testing.Short() {
 		t.Skip("it decodes files of more than one shard")
 	}

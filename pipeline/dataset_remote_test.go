@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/testsupport/long"
 	"github.com/shardfeed/shardfeed/internal/testsupport/testserver"
 	"github.com/shardfeed/shardfeed/pipeline"
 	"github.com/shardfeed/shardfeed/sampler"
@@ -18,6 +19,7 @@ import (
 )
 
 func TestPackedMixtureDownloadsOnlyThisRanksShards(t *testing.T) {
+	long.Test(t)
 	const files, world = 32, 4
 	dir, rows := t.TempDir(), make([][]int32, 20*files)
 	for i := range rows {

@@ -168,9 +168,10 @@ func TestCustomDataYieldsSameBatchesAsFile(t *testing.T) {
 	first, second := seededData{seed: 1, rows: rows}, seededData{seed: 2, rows: 31}
 	firstFile, secondFile := pipeline.Files(first.writeShard(t), shards.Options{}), pipeline.Files(second.writeShard(t), shards.Options{})
 	cache := t.TempDir()
+	triesAll := long.Pick(t, !long.ShortOnWindows(), false)
 	for i, operation := range slices.Sorted(maps.Keys(operations)) {
 		for k, grouping := range slices.Sorted(maps.Keys(groupings)) {
-			if long.ShortOnWindows() && (i+k)%len(groupings) != 0 { // still covers every operation and every grouping
+			if !triesAll && (i+k)%len(groupings) != 0 { // still covers every operation and every grouping
 				continue
 			}
 			t.Run(operation+", "+grouping, func(t *testing.T) {

@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/testsupport/long"
 	"github.com/shardfeed/shardfeed/internal/testsupport/testserver"
 	"github.com/shardfeed/shardfeed/pipeline"
 	"github.com/shardfeed/shardfeed/shards"
@@ -291,6 +292,7 @@ func TestMissingRowsAreReplacedFromSameDataset(t *testing.T) {
 // The shard that supplies replacement rows for a missing shard is downloaded only a few times. If the cache didn't
 // know that this shard is still needed, it would evict it whenever another lane needs space.
 func TestMissingShardDoesNotThrashCache(t *testing.T) {
+	long.Test(t)
 	l := newShardFixture(t, 0, 48, 2048)
 	info, err := os.Stat(filepath.Join(l.dir, shardName(0)))
 	if err != nil {

@@ -148,7 +148,7 @@ var stageRuns = flag.Int("stage-runs", 16, "the number of random runs in TestRan
 // size must yield the same steps.
 func TestRandomStages(t *testing.T) {
 	orders := []string{"shuffled", "interleaved", "streaming:auto", "streaming", "torch", "streaming:auto", "sequential", "streaming:3"}
-	runs := long.PickNightly(t, *stageRuns, len(orders))
+	runs := long.PickNightly(t, *stageRuns, long.Pick(t, len(orders), 3))
 	if testing.Short() {
 		runs = len(orders)
 	}

@@ -17,6 +17,7 @@ import (
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/files/cachedir"
+	"github.com/shardfeed/shardfeed/internal/testsupport/long"
 	"github.com/shardfeed/shardfeed/internal/testsupport/testserver"
 	"github.com/shardfeed/shardfeed/pipeline"
 	"github.com/shardfeed/shardfeed/shards"
@@ -99,6 +100,7 @@ func TestReadFailsAfterOpenContextIsDone(t *testing.T) {
 // Adding 1,000 entries to the cache must not make Open much more expensive. The test measures allocations instead of
 // time, because they don't depend on the machine's load.
 func TestOpenCostDoesNotGrowWithCacheEntries(t *testing.T) {
+	long.Test(t)
 	for _, limit := range []int64{0, 1 << 30} {
 		cfg := pipeline.Config{Options: shards.Options{Cache: t.TempDir(), CacheSize: limit}}
 		dir, uploads := t.TempDir(), 0

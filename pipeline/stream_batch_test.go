@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/testsupport/long"
 	"github.com/shardfeed/shardfeed/pipeline"
 	"github.com/shardfeed/shardfeed/sampler"
 )
@@ -119,6 +120,7 @@ func TestStreamCursorRecordsOnlyUnalignedBatchSizes(t *testing.T) {
 
 // After a batch size ramp-up, the cursor is still small, and increasing its Step skips exactly that many steps.
 func TestStreamCursorAfterBatchSizeRampUp(t *testing.T) {
+	long.Test(t)
 	d := newCorpus(t, 1, 40, 40, 40, 40).stream(pipeline.Streaming{}, keepAll)
 	var at sampler.Cursor
 	for global := 4; global < 105; global++ {

@@ -14,6 +14,7 @@ import (
 	"testing"
 
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/testsupport/long"
 	"github.com/shardfeed/shardfeed/pipeline"
 	"github.com/shardfeed/shardfeed/sampler"
 )
@@ -65,6 +66,7 @@ func paddingFraction(steps [][][]int, length int) float64 {
 }
 
 func TestHeavilyFilteredStreamPacksWithLittlePadding(t *testing.T) {
+	long.Test(t)
 	c := newLongTextCorpus(t, 2, 10_000)
 	for _, strategy := range []string{"best_fit", "concat"} {
 		packing := pipeline.Packing{Length: 256, Strategy: strategy}
@@ -102,6 +104,7 @@ func TestHeavilyFilteredStreamPacksWithLittlePadding(t *testing.T) {
 }
 
 func TestFilteringPreservesMixtureTokenRatio(t *testing.T) {
+	long.Test(t)
 	packing := pipeline.Packing{Length: 256}
 	thin := newLongTextCorpus(t, 2, 10_000).stream(pipeline.Streaming{}, keepEveryNth(10)).Pack(packing)
 	thick := newCorpus(t, 100_000, 2000, 2000).stream(pipeline.Streaming{}, keepAll).Pack(packing)
@@ -138,7 +141,7 @@ func TestFilterChangeWithV1CursorRepeatsNoTokens(t *testing.T) {
 	cfg := pipeline.Config{GlobalBatch: 16, AllowChanges: true}
 	old := newRankGroup(t, data(keepAll), cfg, 1)
 	var before [][][]int
-	for i := range 10 {
+	for i := range long.Pick(t, 10, 3) {
 		var step [][][]int
 		var at sampler.Cursor
 		step, at = old.run(1)

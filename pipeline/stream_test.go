@@ -24,14 +24,15 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// numRandomCases returns how many random cases a test should run: defaultCount in nightly runs, and fewer otherwise
-// or with -short. Set SHARDFEED_CASES to run more.
+// numRandomCases returns how many random cases a test should run: defaultCount in nightly runs, fewer with the long
+// tests or -short, and fewer still otherwise. Set SHARDFEED_CASES to run more.
 func numRandomCases(t *testing.T, defaultCount int) uint64 {
 	n, _ := strconv.Atoi(os.Getenv("SHARDFEED_CASES"))
 	if testing.Short() {
 		defaultCount /= 4
 	}
 	defaultCount = long.PickNightly(t, defaultCount, min(defaultCount, max(2, defaultCount/6)))
+	defaultCount = long.Pick(t, defaultCount, (defaultCount+1)/2)
 	return uint64(max(n, defaultCount))
 }
 
@@ -221,8 +222,9 @@ func TestFilteredStreamYieldsRowsEquallyOften(t *testing.T) {
 
 func TestStreamEpochStartsWherePreviousEpochEnded(t *testing.T) {
 	c := newCorpus(t, 1, 60, 60, 60, 60, 60, 60)
+	lengths := long.Pick(t, []int{24, 25, 28, 2}, []int{24, 25})
 	for _, tail := range []sampler.Tail{sampler.Pad, sampler.Uneven} {
-		for _, length := range []int{24, 25, 28, 2} {
+		for _, length := range lengths {
 			d := c.stream(pipeline.Streaming{Length: length}, keepAll)
 			w := newRankGroup(t, d, pipeline.Config{BatchSize: 4, Tail: tail}, 3)
 			var all []int

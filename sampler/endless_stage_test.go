@@ -5,6 +5,7 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/shardfeed/shardfeed/internal/testsupport/long"
 	"github.com/shardfeed/shardfeed/sampler"
 )
 
@@ -22,7 +23,7 @@ func expectedSlots(rows, slots, offset int) (all []int) {
 // When the global batch size of an Endless order changes at random steps, each slot (an independent sequence of
 // samples) still yields the same rows as in an uninterrupted run, and the ranks still divide each step correctly.
 func TestEndlessContinuesAfterBatchSizeChange(t *testing.T) {
-	for seed := range uint64(300) {
+	for seed := range long.Pick[uint64](t, 300, 50) {
 		random := rand.New(rand.NewPCG(seed, 1))
 		slots, length := 1+random.IntN(8), 1+random.IntN(60)
 		o := &sampler.Endless{Slots: slots, Global: slots}

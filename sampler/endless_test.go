@@ -5,13 +5,14 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/shardfeed/shardfeed/internal/testsupport/long"
 	"github.com/shardfeed/shardfeed/sampler"
 )
 
 // For random configurations of an Endless order, the ranks together read the rows without gaps or duplicates, and
 // each rank reads only from the lanes assigned to it.
 func TestEndlessReadsEachRowOnce(t *testing.T) {
-	for seed := range uint64(400) {
+	for seed := range long.Pick[uint64](t, 400, 80) {
 		random := rand.New(rand.NewPCG(seed, 0))
 		slots := 1 + random.IntN(8)
 		o := &sampler.Endless{Slots: slots, Global: slots * (1 + random.IntN(4))}

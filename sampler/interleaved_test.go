@@ -5,6 +5,8 @@ import (
 	"math/rand/v2"
 	"slices"
 	"testing"
+
+	"github.com/shardfeed/shardfeed/internal/testsupport/long"
 )
 
 // equalShardSizes returns the row counts of equally sized shards.
@@ -104,7 +106,7 @@ func TestInterleavedShufflesRowsWithinShard(t *testing.T) {
 	}
 	epochs := func(i int) (uint64, int) { return 5, i }
 	shards := func(i int) (uint64, int) { return uint64(i), 5 }
-	for rows, trials := range map[int]int{2: 20_000, 3: 30_000, 4: 50_000, 5: 60_000} {
+	for rows, trials := range long.Pick(t, map[int]int{2: 20_000, 3: 30_000, 4: 50_000, 5: 60_000}, map[int]int{3: 30_000}) {
 		for name, draw := range map[string]func(int) (uint64, int){"epochs": epochs, "shards": shards} {
 			if z := permutationZScore(shardRowOrder{rows: rows}, trials, draw); math.Abs(z) > maxZScore {
 				t.Errorf("%d rows over %d %s: %.1f deviations from chance", rows, trials, name, z)

@@ -15,6 +15,7 @@ import (
 	"testing"
 
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/testsupport/long"
 	"github.com/shardfeed/shardfeed/internal/testsupport/stagetest"
 	_ "github.com/shardfeed/shardfeed/internal/testsupport/testenv"
 	"github.com/shardfeed/shardfeed/sampler"
@@ -226,9 +227,13 @@ func TestResumeWithDifferentBatchSize(t *testing.T) {
 	if testing.Short() {
 		t.Skip("slow")
 	}
+	isSelected := long.OneIn(t, 10)
 	for n := range 20 {
 		for _, tail := range tails {
 			for _, old := range []sampler.Distributed{{World: 1, Global: 1}, {World: 2, Global: 3}, {World: 2, Global: 4}, {World: 3, Global: 4}, {World: 1, Global: 6}, {World: 4, Global: 9}} {
+				if !isSelected() {
+					continue
+				}
 				old.Order, old.Tail = traceableOrder(n), tail
 				before := samplesOfAllRanks(old, resumedEpoch, 0)
 				for world := 1; world <= 4; world++ {

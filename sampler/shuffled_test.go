@@ -3,6 +3,8 @@ package sampler
 import (
 	"math"
 	"testing"
+
+	"github.com/shardfeed/shardfeed/internal/testsupport/long"
 )
 
 // The statistical tests use fixed seeds and allow five standard deviations. A truly random order fails a check with a
@@ -61,7 +63,7 @@ func TestShuffledIsBijective(t *testing.T) {
 	if testing.Short() {
 		t.Skip("slow")
 	}
-	for n := range 5001 {
+	for n := range long.Pick(t, 5001, 1001) {
 		checkBijection(t, n, uint64(n), n)
 	}
 	for _, n := range []int{65_535, 65_536, 65_537, 262_145, 1_048_577} { // the radices change at powers of two

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/shardfeed/shardfeed/internal/testsupport/long"
 	"github.com/shardfeed/shardfeed/sampler"
 )
 
@@ -70,13 +71,14 @@ func newStagedRun(t *testing.T, seed uint64, newOrder func(shards []int, global 
 // Even when a mixture's sources and weights change, no row is repeated until every other row of its source has been
 // read.
 func TestStagedExhaustsSourceBeforeRepeatingRows(t *testing.T) {
+	seeds := long.Pick[uint64](t, 150, 30)
 	for name, orderOf := range map[string]func([]int, int, *rand.Rand) sampler.Order{
 		"interleaved": func(shards []int, _ int, _ *rand.Rand) sampler.Order { return sampler.Interleaved(shards, 2) },
 		"streaming evenly": func(shards []int, global int, random *rand.Rand) sampler.Order {
 			return sampler.StreamingEvenly(shards, global, 1+random.IntN(global))
 		},
 	} {
-		for seed := range uint64(150) {
+		for seed := range seeds {
 			run := newStagedRun(t, seed, orderOf)
 			counts, given := map[[2]int]int{}, map[int]int{}
 			for i, sample := range run.read {

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/shardfeed/shardfeed/internal/testsupport/long"
 	"github.com/shardfeed/shardfeed/sampler"
 )
 
@@ -25,12 +26,16 @@ func TestSampleLookupsMatchEpoch(t *testing.T) {
 		t.Skip("slow")
 	}
 	const seed, epoch = 5, 3
+	isSelected := long.OneIn(t, 5)
 	for n := range 24 {
 		orders := []sampler.Order{sampler.Sequential(n), sampler.Shuffled(n), sampler.Torch(n), squaresOrder(n)}
 		if n > 4 {
 			orders = append(orders, sampler.Interleaved([]int{n - 4, 0, 3, 1}, 2))
 		}
 		for _, order := range orders {
+			if !isSelected() {
+				continue
+			}
 			for _, tail := range []sampler.Tail{sampler.Pad, sampler.Drop, sampler.Uneven} {
 				for _, world := range []int{0, 1, 2, 3, 5, 8} {
 					for _, global := range []int{0, 8, 10} {

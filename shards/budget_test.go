@@ -19,6 +19,7 @@ import (
 	"github.com/parquet-go/parquet-go"
 
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/testsupport/long"
 	"github.com/shardfeed/shardfeed/internal/testsupport/needs"
 	"github.com/shardfeed/shardfeed/internal/testsupport/testserver"
 	"github.com/shardfeed/shardfeed/sampler"
@@ -74,6 +75,7 @@ func checkCacheSizeLimit(t *testing.T, opts shards.Options) {
 // A sampling order that keeps refetching evicted data causes a warning that reading is slow. Follow accepts this
 // order because the data for its first steps fits in the cache.
 func TestCacheThrashingCausesWarning(t *testing.T) {
+	long.Test(t)
 	defer shards.SetMaxEagerBytes(0)()
 	var warned atomic.Bool
 	table := mustOpen(t, writeEqualParts(t, 24), shards.Options{Cache: t.TempDir(), CacheSize: 10 * partBytes, Warn: func(message string) {
@@ -105,13 +107,14 @@ func TestCacheThrashingCausesWarning(t *testing.T) {
 func TestTablesShareCacheSizeLimit(t *testing.T) {
 	defer shards.SetMaxEagerBytes(0)()
 	a, b := writeEqualParts(t, 12), writeEqualParts(t, 6)
+	turns := fullOrShort(t, 60, 24)
 	for _, parts := range []int64{4, 10} { // the combined working set is 6 parts
 		synctest.Test(t, func(t *testing.T) {
 			var warned atomic.Bool
 			opts := shards.Options{Cache: t.TempDir(), CacheSize: parts*partBytes + partBytes/2, Warn: func(string) { warned.Store(true) }}
 			tables := []orderedTable{openWithStreamingOrder(t, a, opts, 0, 2), openWithStreamingOrder(t, a, opts, 1, 2), openWithStreamingOrder(t, b, opts, 0, 1)}
 			steps := [][]batch.Step{tables[0].steps(), tables[1].steps(), tables[2].steps()}
-			for turn := range fullOrShort(60, 24) {
+			for turn := range turns {
 				for i, every := range []int{1, 2, 10} {
 					if turn%every == 0 {
 						checkIDXRows(t, tables[i].Table, steps[i][turn/every])

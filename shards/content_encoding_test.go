@@ -111,6 +111,8 @@ func TestContentEncodingDoesNotAffectRows(t *testing.T) {
 		dirs[name] = testdata + name
 	}
 	opts := shards.Options{Nulls: true}
+	encodings := []encodingMode{gzipped, transcoded, rangeless, decompressed, compressing}
+	encodings = long.Pick(t, encodings, encodings[1:2])
 	for name, dir := range dirs {
 		names := listFilesRecursively(t, dir)
 		named := strings.Join(names, ",")
@@ -118,7 +120,7 @@ func TestContentEncodingDoesNotAffectRows(t *testing.T) {
 			named = "{" + named + "}"
 		}
 		ofDir, ofNamed := mustSummarizeDataset(t, dir, opts), mustSummarizeDataset(t, dir+"/"+named, opts)
-		for _, e := range []encodingMode{gzipped, transcoded, rangeless, decompressed, compressing} {
+		for _, e := range encodings {
 			if (e == rangeless || e == compressing) && name != "large" && name != "parquet" {
 				continue
 			}
@@ -137,7 +139,7 @@ func TestContentEncodingDoesNotAffectRows(t *testing.T) {
 func TestGzipFileWithGzipContentEncoding(t *testing.T) {
 	text := strings.Repeat("{\"x\":1}\n", 100)
 	dir := writeFiles(t, t.TempDir(), map[string]string{"a.jsonl.gz": text, "b.jsonl.gz": text})
-	for _, e := range subsampleIfShort([]encodingMode{gzipped, transcoded, decompressed}) {
+	for _, e := range subsampleIfShort(t, []encodingMode{gzipped, transcoded, decompressed}) {
 		b := startMockBucket(t, dir, e)
 		for _, path := range []string{b.url, b.url + "{a,b}.jsonl.gz", b.web + "{a,b}.jsonl.gz"} {
 			checkWarning(t, path, shards.Options{}, 200, "")

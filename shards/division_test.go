@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/testsupport/long"
 	"github.com/shardfeed/shardfeed/shards"
 )
 
@@ -90,10 +91,15 @@ func TestPerFileStreamsMatchOpen(t *testing.T) {
 		"100000000000000000000", "1e999", "1e-999", "inf", "NaN", "NA", "false", "2024-01-02", "", `""`,
 	}
 	fits := map[[2]string]bool{{"1.5", "2.5"}: true, {"1.5", "4"}: true, {"1.5", ""}: true, {"3", inexact}: true, {"word", "007"}: true}
+	isSelected := long.OneIn(t, 3)
+	stride := fullOrShort(t, 4, 8)
 	for i, head := range heads {
 		for k, late := range lates {
 			// test every pair for floats, which accept the most values
-			if head != "1.5" && (i+k)%fullOrShort(4, 8) != 0 && !fits[[2]string{head, late}] {
+			if head != "1.5" && (i+k)%stride != 0 && !fits[[2]string{head, late}] {
+				continue
+			}
+			if !isSelected() {
 				continue
 			}
 			opts := shards.Options{Cache: t.TempDir(), Columns: []string{"a"}, Whole: true, Nulls: true, Warn: func(string) {}}

@@ -5,6 +5,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/shardfeed/shardfeed/internal/testsupport/long"
 	"github.com/shardfeed/shardfeed/shards"
 )
 
@@ -45,6 +46,7 @@ func checkSharedCache(t *testing.T, files map[string]string, optionSets ...shard
 // With Options.KeepDownloads, remote JSON files are downloaded only once, even if they are read both with nested
 // objects intact and with objects flattened into columns.
 func TestNestedAndFlattenedTablesShareDownloads(t *testing.T) {
+	long.Test(t)
 	for name, member := range map[string]string{"flat": `[1,2]`, "objects": `{"a":1,"b":{"c":"x"}}`, "nulls": `null`} {
 		files, size := generateTextFiles(".jsonl", "", func(row int, text string) string {
 			return fmt.Sprintf(`{"id":%d,"text":%q,"more":%s}`, row, text, member)
@@ -64,6 +66,7 @@ func TestNestedAndFlattenedTablesShareDownloads(t *testing.T) {
 }
 
 func TestCacheIsReusedWhenSkipBadLimitChanges(t *testing.T) {
+	long.Test(t)
 	limits := func(columns []string, limits ...int) (all []shards.Options) {
 		for _, limit := range limits {
 			all = append(all, shards.Options{SkipBad: limit, Columns: columns})

@@ -10,6 +10,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/shardfeed/shardfeed/internal/testsupport/long"
 	"github.com/shardfeed/shardfeed/internal/testsupport/needs"
 	"github.com/shardfeed/shardfeed/shards"
 )
@@ -49,6 +50,7 @@ func distinctImages(growth int, dirs ...string) map[string]string {
 }
 
 func TestDownloadThatContainsACopyOfItself(t *testing.T) {
+	long.Test(t)
 	classes := distinctImages(1, "healthy", "infected")
 	splits := distinctImages(1, "train/NORMAL", "train/SICK", "test/NORMAL", "test/SICK")
 	tables := map[string]string{"train.csv": "x\n1\n2\n", "test.csv": "x\n3\n"}
@@ -157,6 +159,7 @@ var annexKey = "MD5E-s48213--" + strings.Repeat("5c", 16) + ".tsv"
 
 // TestAnnexedFileThatWasNotDownloaded checks each form that git-annex leaves in place of a file.
 func TestAnnexedFileThatWasNotDownloaded(t *testing.T) {
+	long.Test(t)
 	target := "../.git/annex/objects/Xk/3f/" + annexKey + "/" + annexKey
 	for form, create := range map[string]func(name string) error{
 		"pointer":      func(name string) error { return os.WriteFile(name, []byte("/annex/objects/"+annexKey+"\n"), 0o666) },

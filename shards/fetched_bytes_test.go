@@ -20,6 +20,7 @@ import (
 	"github.com/apache/arrow/go/v15/arrow/memory"
 	"github.com/parquet-go/parquet-go"
 
+	"github.com/shardfeed/shardfeed/internal/testsupport/long"
 	"github.com/shardfeed/shardfeed/internal/testsupport/testserver"
 	"github.com/shardfeed/shardfeed/shards"
 )
@@ -103,6 +104,7 @@ func serveCopies(t *testing.T, format string, file []byte) (*testserver.Server, 
 }
 
 func TestRemoteReadDownloadsOnlyNeededBytes(t *testing.T) {
+	long.Test(t)
 	for format, alone := range map[string]float64{"parquet": 0.02, "arrow": 0.02, "npz": 0.02, "tar": 1, "jsonl": 1} {
 		// Parquet covers range requests, and tar covers sequential reads
 		if testing.Short() && format != "parquet" && format != "tar" {

@@ -20,6 +20,7 @@ import (
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/files/slashpath"
+	"github.com/shardfeed/shardfeed/internal/testsupport/long"
 	"github.com/shardfeed/shardfeed/shards"
 )
 
@@ -239,19 +240,20 @@ func arrowValueBytes(a arrow.Array) []byte {
 	return a.Data().Buffers()[1].Bytes()[:n]
 }
 
-// fullOrShort returns short if the tests run with -short, and full otherwise. CI passes -short when it uses the race
-// detector.
-func fullOrShort(full, short int) int {
+// fullOrShort returns full if the long tests are enabled, and short otherwise. It also returns short with -short, which
+// CI passes when it uses the race detector.
+func fullOrShort(t *testing.T, full, short int) int {
 	if testing.Short() {
 		return short
 	}
-	return full
+	return long.Pick(t, full, short)
 }
 
-// subsampleIfShort returns every third test case if the tests run with -short, and all cases otherwise. Use it when
-// all cases exercise the same concurrent code, so that a subset is enough for the race detector.
-func subsampleIfShort[T any](cases []T) (subset []T) {
-	for i := 0; i < len(cases); i += fullOrShort(1, 3) {
+// subsampleIfShort returns every third test case in the runs for which fullOrShort returns short, and all cases
+// otherwise. Use it when all cases exercise the same concurrent code, so that a subset is enough for the race detector.
+func subsampleIfShort[T any](t *testing.T, cases []T) (subset []T) {
+	stride := fullOrShort(t, 1, 3)
+	for i := 0; i < len(cases); i += stride {
 		subset = append(subset, cases[i])
 	}
 	return subset

@@ -12,6 +12,7 @@ import (
 	"sync"
 	"testing"
 
+	"github.com/shardfeed/shardfeed/internal/testsupport/long"
 	"github.com/shardfeed/shardfeed/shards"
 	"github.com/shardfeed/shardfeed/shards/internal/cache"
 	"github.com/shardfeed/shardfeed/shards/internal/index"
@@ -107,7 +108,7 @@ func TestTrailingBytesInTarArchiveCauseWarning(t *testing.T) {
 		"unsorted":     {files: filesWithContent(t, unsorted+sorted, "a.tar"), rows: 2, message: "byte 5120 of 8192, and the data after"},
 		"only zeros":   {files: map[string]string{"a.tar": sorted, "b.tar": padWithZeros("", 30720)}, rows: 2, message: "b.tar: rows may be missing"},
 	}
-	for _, blocks := range []int{6, 20, 42, 126, 2048} {
+	for _, blocks := range long.Pick(t, []int{6, 20, 42, 126, 2048}, []int{6, 42}) {
 		for _, name := range []string{"a.tar", "a.tgz"} {
 			cases[fmt.Sprint(name, " in records of ", blocks)] = folderCase{files: filesWithContent(t, padWithZeros(sorted, 512*blocks), name), rows: 2}
 		}

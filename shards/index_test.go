@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/testsupport/long"
 	"github.com/shardfeed/shardfeed/internal/testsupport/testserver"
 	"github.com/shardfeed/shardfeed/shards"
 )
@@ -177,7 +178,7 @@ func TestIndexMatchesDirectReadForEveryFormat(t *testing.T) {
 		t.Fatal(err)
 	}
 	store := newRecordingServer(t, dir)
-	for path, opts := range map[string]shards.Options{
+	datasets := map[string]shards.Options{
 		"datasets.parquet": {}, "table.feather": {}, "arrays.npz": {}, "npy": {}, "idx": {}, "images": {}, "described/jsonl": {},
 		"mds/zstd": {}, "tfrecord": {}, "webdataset": {}, "ours": {}, "nested": {}, "mixed": {}, "spark": {}, "text": {}, "hive/year=1": {},
 		"tokens/megatron.bin": {Tokens: 4, Documents: true},
@@ -185,7 +186,13 @@ func TestIndexMatchesDirectReadForEveryFormat(t *testing.T) {
 		"hive":                {Types: map[string]string{"city": "category"}},
 		"splits":              {Split: "test", Types: map[string]string{"c": "category"}},
 		"bad":                 {SkipBad: 1},
-	} {
+	}
+	isSelected := long.OneIn(t, 2)
+	for _, path := range slices.Sorted(maps.Keys(datasets)) {
+		if !isSelected() {
+			continue
+		}
+		opts := datasets[path]
 		t.Run(path, func(t *testing.T) {
 			data, name := filepath.Join(dir, path), strings.ReplaceAll(path, "/", "-")+".index"
 			file := writeIndex(t, data, filepath.Join(dir, name), opts)

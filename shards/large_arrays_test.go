@@ -7,10 +7,12 @@ import (
 	"testing"
 
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/testsupport/long"
 	"github.com/shardfeed/shardfeed/shards"
 )
 
 func TestLargeArraysAreFetchedInSlices(t *testing.T) {
+	long.Test(t)
 	if testing.Short() {
 		t.Skip("it needs files of 64 MiB")
 	}

@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/testsupport/long"
 	"github.com/shardfeed/shardfeed/internal/testsupport/needs"
 	"github.com/shardfeed/shardfeed/internal/testsupport/testserver"
 	"github.com/shardfeed/shardfeed/shards"
@@ -90,6 +91,7 @@ func TestMissingIndexedFileAffectsOnlyItsRows(t *testing.T) {
 		}
 		return files
 	}
+	isSelected := long.OneIn(t, 3)
 	for _, c := range []struct {
 		files map[string]string
 		lost  string
@@ -105,6 +107,9 @@ func TestMissingIndexedFileAffectsOnlyItsRows(t *testing.T) {
 		{files: folder("npy"), lost: "x_0.npy"},
 		{files: folder("mds/zstd"), lost: "shard.00000.mds.zstd"},
 	} {
+		if !isSelected() {
+			continue
+		}
 		t.Run(c.lost, func(t *testing.T) {
 			root := t.TempDir()
 			dir := writeFiles(t, filepath.Join(root, "data"), c.files)

@@ -20,6 +20,7 @@ import (
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/files/mmap"
 	"github.com/shardfeed/shardfeed/internal/files/slashpath"
+	"github.com/shardfeed/shardfeed/internal/testsupport/long"
 	"github.com/shardfeed/shardfeed/internal/testsupport/needs"
 	_ "github.com/shardfeed/shardfeed/internal/testsupport/testenv"
 	"github.com/shardfeed/shardfeed/shards"
@@ -27,6 +28,7 @@ import (
 
 // Read returns the same rows and errors when the shards do not fit in memory.
 func TestReadShardsLargerThanMemory(t *testing.T) {
+	long.Test(t)
 	defer shards.SetMemory(0)()
 	TestRead(t)
 	TestReadErrors(t)
@@ -373,7 +375,8 @@ func TestChecksumsDetectBitFlips(t *testing.T) {
 	}
 	defer f.Close()
 	quiet := 0 // number of corruptions that only the checksum detects
-	for i := 0; i < len(content); i += fullOrShort(1, 5) {
+	stride := fullOrShort(t, 1, 5)
+	for i := 0; i < len(content); i += stride {
 		b := content[i]
 		if _, err := f.WriteAt([]byte{b ^ 1<<(i%8)}, int64(i)); err != nil {
 			t.Fatal(err)
@@ -391,7 +394,7 @@ func TestChecksumsDetectBitFlips(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if quiet < fullOrShort(57, 11) {
+	if quiet < fullOrShort(t, 57, 11) {
 		t.Errorf("only the checksum found %d damaged bytes, want at least the 57 values", quiet)
 	}
 	mustOpen(t, dir, shards.Options{Checksums: true})

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/shardfeed/shardfeed/internal/testsupport/long"
 	"github.com/shardfeed/shardfeed/internal/testsupport/testserver"
 	"github.com/shardfeed/shardfeed/shards"
 )
@@ -188,6 +189,7 @@ func TestStreamAndIndexWarnAboutStaleFiles(t *testing.T) {
 }
 
 func TestLookingForLogsCostsNoRequestPerFile(t *testing.T) {
+	long.Test(t)
 	for layout, nameOf := range map[string]func(i int) string{
 		"one directory":     func(i int) string { return sparkPart(i, ".parquet") },
 		"partitions":        func(i int) string { return fmt.Sprintf("k=%03d/%s", i, sparkPart(0, ".parquet")) },

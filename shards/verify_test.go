@@ -15,6 +15,7 @@ import (
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/files/slashpath"
+	"github.com/shardfeed/shardfeed/internal/testsupport/long"
 	"github.com/shardfeed/shardfeed/internal/testsupport/mutate"
 	"github.com/shardfeed/shardfeed/shards"
 )
@@ -221,6 +222,7 @@ func TestMalformedArrowFilesAreHandledSafely(t *testing.T) {
 	}
 	tried, refused := 0, 0
 	dir := t.TempDir()
+	isSelected := long.OneIn(t, 4)
 	for _, original := range names {
 		file, err := os.ReadFile(original)
 		if err != nil {
@@ -229,6 +231,9 @@ func TestMalformedArrowFilesAreHandledSafely(t *testing.T) {
 		footer := 10 + int(binary.LittleEndian.Uint32(file[len(file)-10:]))
 		for kind, content := range map[string][]byte{"file": file, "stream": file[8 : len(file)-footer]} {
 			for what, damaged := range mutate.Copies(content, 1, 6) {
+				if !isSelected() {
+					continue
+				}
 				t.Run(filepath.Base(original)+" as a "+kind+", "+what, func(t *testing.T) {
 					t.Setenv("SHARDFEED_CACHE", t.TempDir())
 					name := filepath.Join(dir, fmt.Sprint(tried, ".arrow"))
@@ -266,7 +271,8 @@ func TestOpenRejectsTruncatedShard(t *testing.T) {
 	if rows := tryReadFile(t, name); rows != 5 {
 		t.Fatalf("the intact shard has %d rows, want 5", rows)
 	}
-	for n := len(content) - 1; n >= 0; n -= fullOrShort(1, 5) {
+	stride := fullOrShort(t, 1, 5)
+	for n := len(content) - 1; n >= 0; n -= stride {
 		if err := os.Truncate(name, int64(n)); err != nil {
 			t.Fatal(err)
 		}

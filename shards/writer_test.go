@@ -14,6 +14,7 @@ import (
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/files/slashpath"
+	"github.com/shardfeed/shardfeed/internal/testsupport/long"
 	"github.com/shardfeed/shardfeed/internal/testsupport/needs"
 	"github.com/shardfeed/shardfeed/shards"
 	"github.com/shardfeed/shardfeed/shards/internal/manifest"
@@ -22,8 +23,12 @@ import (
 // Both Table.Read and the Apache Arrow library read back the values that a Writer wrote, for every element type and
 // for scalar, fixed-size and variable-length shapes.
 func TestWriteReadRoundTrip(t *testing.T) {
+	isSelected := long.OneIn(t, 4)
 	for typ := batch.Int8; typ <= batch.Float64; typ++ {
 		for _, shape := range [][]int{nil, {1}, {3}, {2, 3}, {4, 1, 2}, {-1}, {-1, 1}, {-1, 3, 2}} {
+			if !isSelected() {
+				continue
+			}
 			t.Run(fmt.Sprint(typ, shape), func(t *testing.T) {
 				want := newRandomTable(23, batch.Field{Name: "x", Type: typ, Shape: shape}, batch.Field{Name: "y", Type: batch.Uint8})
 				dir := want.write(t, 10, 4)

@@ -10,6 +10,7 @@ import (
 
 	"github.com/klauspost/compress/zstd"
 
+	"github.com/shardfeed/shardfeed/internal/testsupport/long"
 	"github.com/shardfeed/shardfeed/shards"
 )
 
@@ -53,6 +54,7 @@ func TestZstdSkippableFrames(t *testing.T) {
 }
 
 func TestZstdWindowSizeLimit(t *testing.T) {
+	long.Test(t)
 	const text = "{\"a\":1}\n"
 	frame := func(windowLog byte) string { // a frame with one uncompressed block
 		return "\x28\xb5\x2f\xfd\x00" + string([]byte{(windowLog - 10) << 3, byte(len(text))<<3 | 1, 0, 0}) + text

@@ -52,7 +52,7 @@ func newMachineFingerprinter(python, cache string) func() string {
 			}
 			facts = append(facts, variable)
 			// SHARDFEED_* variables, such as SHARDFEED_CORPUS, may point to test data.
-			if name, value, _ := strings.Cut(variable, "="); strings.HasPrefix(name, "SHARDFEED_") && name != "SHARDFEED_CACHE" {
+			if name, value, _ := strings.Cut(variable, "="); strings.HasPrefix(name, "SHARDFEED_") && !strings.HasSuffix(name, "_CACHE") {
 				facts = append(facts, describeTrees(value)...)
 			}
 		}

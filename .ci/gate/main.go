@@ -117,6 +117,7 @@ func setEnvironment(ci bool, cacheDir string) error {
 	os.Setenv("NO_GCE_CHECK", "true")
 	os.Setenv("AZURE_TOKEN_CREDENTIALS", "EnvironmentCredential")
 	os.Setenv("PATH", fmt.Sprintf("%s:%s/bin", os.Getenv("PATH"), cacheDir))
+	os.Setenv("SHARDFEED_TEST_MYPY_CACHE", cacheDir+"-mypy") // the cache of .ci/lint-python
 	// Without cached bytecode, each import of torch takes 4 seconds.
 	os.Unsetenv("PYTHONDONTWRITEBYTECODE")
 	// These variables could override this checkout's Python package or executable, or deselect tests.

@@ -112,7 +112,7 @@ func (p *plan) runSteps() {
 	}
 	workers := maxParallelSteps(runtime.GOMAXPROCS(0))
 	if p.inMemory == "" {
-		workers = 1 // concurrent steps would share /dev/shm, which the Go tests check for leaks
+		workers = 1 // concurrent steps would share /dev/shm, which may be small
 	}
 	p.runQueue(steps, workers)
 }

@@ -6,15 +6,18 @@ import (
 	"bytes"
 	"cmp"
 	"encoding/json"
+	"maps"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 	"testing"
 
 	"github.com/shardfeed/shardfeed/internal/files/slashpath"
+	"github.com/shardfeed/shardfeed/internal/testsupport/long"
 )
 
 // For every input format, inspect reports the same column digests for the converted shards as for the original
@@ -41,7 +44,12 @@ func TestConvertPreservesDigests(t *testing.T) {
 			}
 		}
 	}
-	for source, flags := range flags {
+	isSelected := long.OneIn(t, 4)
+	for _, source := range slices.Sorted(maps.Keys(flags)) {
+		if !isSelected() {
+			continue
+		}
+		flags := flags[source]
 		t.Run(filepath.Base(source), func(t *testing.T) {
 			t.Parallel()
 			out := filepath.Join(t.TempDir(), "out")

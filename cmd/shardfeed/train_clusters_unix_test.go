@@ -20,6 +20,7 @@ import (
 
 	"github.com/shardfeed/shardfeed/internal/platform/portable"
 	"github.com/shardfeed/shardfeed/internal/testsupport/freeport"
+	"github.com/shardfeed/shardfeed/internal/testsupport/long"
 	"github.com/shardfeed/shardfeed/internal/testsupport/netns"
 	"github.com/shardfeed/shardfeed/internal/testsupport/timeouts"
 )
@@ -64,6 +65,7 @@ func readClusterExample(t *testing.T, name string, replace ...string) string {
 // The train command runs under torchrun, Open MPI, MPICH and Slurm without launcher-specific flags. When one rank is
 // killed, the other exits and reports it. After resuming, the losses match those of an uninterrupted run.
 func TestClusterLaunchers(t *testing.T) {
+	long.Test(t)
 	if testing.Short() {
 		t.Skip("it takes long, above all with the race detector")
 	}
@@ -173,6 +175,7 @@ func TestClusterLaunchers(t *testing.T) {
 // A Slurm job that is about to reach its time limit saves a checkpoint and is requeued. Its samples and losses match
 // those of an uninterrupted run.
 func TestSlurmRequeue(t *testing.T) {
+	long.Test(t)
 	t.Parallel()
 	if testing.Short() {
 		t.Skip("it takes long, above all with the race detector")

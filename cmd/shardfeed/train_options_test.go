@@ -96,7 +96,7 @@ func TestTrainGradientAccumulation(t *testing.T) {
 func TestTrainLearnsAndResumesWithVariousOptions(t *testing.T) {
 	t.Parallel()
 	data := writeCNNDataset(t)
-	for _, options := range []string{
+	optionSets := []string{
 		"--model cnn",
 		"--model cnn --syncbn --dropout 0.3",
 		"--model resnet --syncbn --dropout 0.1",
@@ -104,7 +104,8 @@ func TestTrainLearnsAndResumesWithVariousOptions(t *testing.T) {
 		"--nesterov --weight-decay 0.001 --schedule step --clip-norm 1",
 		"--clip-value 0.01 --schedule constant --first-bucket-mb 0.01 --bucket-mb 0.05",
 		"--freeze fc1.bias --dropout 0.5",
-	} {
+	}
+	for _, options := range long.Pick(t, optionSets, optionSets[3:4]) {
 		t.Run(options, func(t *testing.T) {
 			t.Parallel()
 			dir, more := t.TempDir(), strings.Fields(options)

@@ -106,10 +106,14 @@ func TestTrainResumesFromEveryStep(t *testing.T) {
 	one := func(more ...string) []string { return append([]string{"--epochs", "1"}, more...) }
 	mustTrain(t, data, one("--samples-log", whole, "--checkpoint", dir, "--checkpoint-every", "1", "--keep", "0")...)
 	want := readSamplesLog(t, whole)
+	isSelected := long.OneIn(t, 6)
 	for world := 1; world <= 4; world++ {
 		for at := range perEpoch + 1 {
 			// Test every world size at the start and end of the epoch, and rotate through the sizes in between.
 			if at > 0 && at < perEpoch-1 && at%4 != world-1 {
+				continue
+			}
+			if !isSelected() {
 				continue
 			}
 			t.Run(fmt.Sprintf("step %d on %d ranks", at, world), func(t *testing.T) {

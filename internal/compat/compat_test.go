@@ -57,10 +57,10 @@ func forReleasesSince(t *testing.T, oldest release, test func(*testing.T, releas
 }
 
 // forReleases runs test as a subtest for each of the given releases. Unless long tests are enabled, it uses only the
-// oldest and the newest. With -record, it uses only the release being recorded.
+// newest. With -record, it uses only the release being recorded.
 func forReleases(t *testing.T, all []release, test func(*testing.T, release)) {
-	if *record == "" && len(all) > 2 {
-		all = long.Pick(t, all, []release{all[0], all[len(all)-1]})
+	if *record == "" && len(all) > 1 {
+		all = long.Pick(t, all, []release{all[len(all)-1]})
 	}
 	for _, r := range all {
 		if *record == "" || r.isRecording() {

@@ -182,7 +182,7 @@ const everyStep = -time.Nanosecond
 
 // TestEachRowIsWrittenOnce resumes random jobs from copies of their directory, as a kill would have left it.
 func TestEachRowIsWrittenOnce(t *testing.T) {
-	seeds := uint64(30)
+	seeds := long.Pick[uint64](t, 30, 5)
 	if long.ShortOnWindows() {
 		seeds = 5 // one for each order
 	}

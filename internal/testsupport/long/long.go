@@ -8,6 +8,7 @@
 package long
 
 import (
+	"math/rand/v2"
 	"os"
 	"runtime"
 	"testing"
@@ -35,6 +36,15 @@ func Pick[T any](t *testing.T, all, subset T) T { return pick(t, longVariable, a
 
 // PickNightly is like [Pick], but returns all only if the nightly tests are enabled.
 func PickNightly[T any](t *testing.T, all, subset T) T { return pick(t, nightlyVariable, all, subset) }
+
+// OneIn returns a function that reports whether to run the next case of a large product of settings. If the long tests
+// are enabled, it selects every case. Otherwise it selects a fixed, pseudorandom sample of about one case in n, and
+// OneIn reports a skipped subtest.
+func OneIn(t *testing.T, n int) func() bool {
+	n = Pick(t, 1, n)
+	random := rand.New(rand.NewPCG(1, 2))
+	return func() bool { return random.IntN(n) == 0 }
+}
 
 func pick[T any](t *testing.T, variable string, all, subset T) T {
 	t.Run("long", func(t *testing.T) { skipUnlessSet(t, variable) })

@@ -3,8 +3,8 @@
 //
 //	import _ "github.com/shardfeed/shardfeed/internal/testsupport/testenv"
 //
-// Before TestMain runs, it removes and sets the variables that variables.txt lists, resets the umask and the memory
-// limit, and resolves links in TMPDIR. It changes nothing in a test's subprocesses, whose environment the test has
+// Before TestMain runs, it removes and sets the variables that variables.txt lists, sets the umask and the garbage
+// collector's limits, and resolves links in TMPDIR. It changes nothing in a test's subprocesses, whose environment the test has
 // chosen.
 package testenv
 
@@ -47,9 +47,10 @@ func init() {
 		os.Setenv("GOFLAGS", os.Getenv("GOFLAGS")+" -trimpath")
 	}
 
-	// The runtime has already read GOMEMLIMIT and GOGC. A higher GOGC is kept, since it only makes the tests faster.
+	// The runtime has already read GOMEMLIMIT and GOGC. The tests have small heaps, so they would spend much of their
+	// time on garbage collection with the default percentage.
 	debug.SetMemoryLimit(math.MaxInt64)
-	debug.SetGCPercent(max(100, debug.SetGCPercent(100)))
+	debug.SetGCPercent(400)
 	resetFileSettings()
 	os.Setenv(IsolatedVariable, "1")
 }

@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"github.com/shardfeed/shardfeed/internal/files/slashpath"
+	"github.com/shardfeed/shardfeed/internal/testsupport/long"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 	"github.com/shardfeed/shardfeed/shards/internal/format/internal/parttest"
 )
@@ -101,7 +102,7 @@ func TestRandomTablesRoundTrip(t *testing.T) {
 	dir := t.TempDir()
 	plainFile, sparkFile := slashpath.Join(dir, "a.csv"), slashpath.Join(dir, sparkName)
 	ambiguous := 0
-	for seed := range uint64(1000) {
+	for seed := range long.Pick[uint64](t, 1000, 100) {
 		table := randomTable(seed)
 		standard, escaped := writeLikeGo(table), writeLikeSpark(table)
 		if said := checkTable(t, plainFile, standard, table, nil); said != "" {
@@ -130,7 +131,8 @@ func TestRandomTablesRoundTrip(t *testing.T) {
 
 // TestLateRowDecidesEscapes checks rows that reveal the style after the text that detection and type inference read.
 func TestLateRowDecidesEscapes(t *testing.T) {
-	for _, late := range []string{`a 12" pipe`, "12\"\nlong", `ends with "`, "say \"a\"\nor \"b\", c"} {
+	lateValues := []string{`a 12" pipe`, "12\"\nlong", `ends with "`, "say \"a\"\nor \"b\", c"}
+	for _, late := range long.Pick(t, lateValues, lateValues[:1]) {
 		table := [][]string{{"id", "text"}, {"0", "two\nlines"}, {"1", `a\\b, c`}}
 		table = append(table, slices.Repeat([][]string{{"2", strings.Repeat("a,\n", 300) + "a"}}, 1300)...)
 		table = append(table, []string{"3", late}, []string{"4", "last"})

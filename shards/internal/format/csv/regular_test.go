@@ -13,6 +13,7 @@ import (
 	"testing"
 
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/testsupport/long"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
@@ -110,7 +111,7 @@ func randomCSV(seed uint64, cleanBytes, size int) (text, settings string) {
 
 func TestCSVFastPathMatchesRowByRowParser(t *testing.T) {
 	name := filepath.Join(t.TempDir(), "a.csv")
-	for seed := range uint64(150) {
+	for seed := range long.Pick[uint64](t, 150, 50) {
 		clean, size := 100, 1500
 		if seed == 0 { // several segments, with type changes after the first MiB
 			clean, size = format.BlockBytes+1000, format.BlockBytes+9000

@@ -64,6 +64,7 @@ func Run(t *testing.T, f *format.Format, cases ...Case) {
 	if len(cases) == 0 {
 		t.Fatalf("format %s has no test cases", f.Name)
 	}
+	runsAll := long.Pick(t, !long.ShortOnWindows(), false)
 	for i, c := range cases {
 		t.Run(c.name(), func(t *testing.T) {
 			d := caseRunner{format: f, Case: c, path: c.write(t)}
@@ -74,7 +75,7 @@ func Run(t *testing.T, f *format.Format, cases ...Case) {
 			t.Run("stop", d.testStop)
 			t.Run("wanted", d.testWanted)
 			t.Run("damage", d.testCorruption)
-			if long.ShortOnWindows() && i > 0 { // the remaining tests are slow, and mostly run code that all cases share
+			if !runsAll && i > 0 { // the remaining tests are slow, and mostly run code that all cases share
 				return
 			}
 			t.Run("cache", d.testCache)

@@ -26,20 +26,20 @@ import (
 
 const (
 	metadataAddress    = "169.254.169.254"
-	metadataTimeout    = 8 * time.Second // total time to obtain a token, including retries
+	MetadataTimeout    = 8 * time.Second // total time to obtain a token, including retries
 	metadataRetryDelay = 500 * time.Millisecond
 )
 
 // Metadata asks the metadata server for a token. Tests replace it.
 var Metadata = func() (*oauth2.Token, error) {
 	dialer := &net.Dialer{Timeout: 2 * time.Second}
-	return metadataToken(&http.Transport{DialContext: dialer.DialContext, DisableKeepAlives: true}) // bypass any proxy
+	return MetadataToken(&http.Transport{DialContext: dialer.DialContext, DisableKeepAlives: true}) // bypass any proxy
 }
 
-// metadataToken obtains an access token for the machine's service account. If the machine is expected to have a
-// metadata server, it retries for up to metadataTimeout while that server starts.
-func metadataToken(transport http.RoundTripper) (*oauth2.Token, error) {
-	ctx, cancel := context.WithTimeout(context.Background(), metadataTimeout)
+// MetadataToken obtains an access token for the machine's service account. If the machine is expected to have a
+// metadata server, it retries for up to MetadataTimeout while that server starts.
+func MetadataToken(transport http.RoundTripper) (*oauth2.Token, error) {
+	ctx, cancel := context.WithTimeout(context.Background(), MetadataTimeout)
 	defer cancel()
 	host := os.Getenv("GCE_METADATA_HOST")
 	expected := host != "" || strings.Contains(remote.ReadText("/sys/class/dmi/id/product_name"), "Google")

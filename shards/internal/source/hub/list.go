@@ -234,9 +234,9 @@ func (e listedEntry) isMalformed() bool {
 	return e.Path == "" || e.Type == "" || e.Type == "file" && e.Size == nil
 }
 
-// maxSiblings is the file count at which the official Hub client stops trusting the "siblings" file list in a
+// MaxSiblings is the file count at which the official Hub client stops trusting the "siblings" file list in a
 // dataset's metadata to be complete.
-const maxSiblings = 50_000
+const MaxSiblings = 50_000
 
 // listFromInfo lists dir using the "siblings" file list in the dataset's metadata. It is the fallback for mirrors
 // without the tree API. If that list is unavailable too, it returns treeErr.
@@ -253,7 +253,7 @@ func (s snapshot) listFromInfo(ctx context.Context, dir string, recursive bool, 
 	} else if err != nil {
 		return nil, err
 	}
-	if len(info.Siblings) >= maxSiblings {
+	if len(info.Siblings) >= MaxSiblings {
 		remote.Warnf(ctx, "dataset %s may be incomplete because the Hugging Face mirror cannot list all files of a large dataset; "+
 			"check the number of rows, or set HF_ENDPOINT to a different server", s.datasetURL)
 	}

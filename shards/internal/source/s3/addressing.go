@@ -16,9 +16,9 @@ import (
 
 const adviceVirtualHost = "if the server requires virtual-hosted-style URLs, run aws configure set s3.addressing_style virtual"
 
-// usePathStyle reports whether to put the bucket name in the URL path instead of the host name. It follows the AWS
+// UsePathStyle reports whether to put the bucket name in the URL path instead of the host name. It follows the AWS
 // profile's addressing_style setting, which the Go SDK ignores. By default, only custom endpoints use path style.
-func usePathStyle(ctx context.Context, hasCustomEndpoint bool) bool {
+func UsePathStyle(ctx context.Context, hasCustomEndpoint bool) bool {
 	profile := cmp.Or(os.Getenv("AWS_PROFILE"), os.Getenv("AWS_DEFAULT_PROFILE"), "default")
 	configFile := cmp.Or(os.Getenv("AWS_CONFIG_FILE"), config.DefaultSharedConfigFilename())
 	credentialsFile := cmp.Or(os.Getenv("AWS_SHARED_CREDENTIALS_FILE"), config.DefaultSharedCredentialsFilename())

@@ -76,7 +76,7 @@ func (s *s3Store) connect(ctx context.Context) (*connection, error) {
 		cfg.Credentials = aws.AnonymousCredentials{}
 	}
 	c.Client = s3.NewFromConfig(cfg, func(o *s3.Options) {
-		o.UsePathStyle = usePathStyle(ctx, o.BaseEndpoint != nil)
+		o.UsePathStyle = UsePathStyle(ctx, o.BaseEndpoint != nil)
 		// remote.Try and remote.Checksum handle retries and verification for all backends.
 		o.Retryer = aws.NopRetryer{}
 		o.ResponseChecksumValidation = aws.ResponseChecksumValidationWhenRequired

@@ -19,7 +19,8 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/source/internal/remote"
 )
 
-const maxS3Parts = 10_000
+// MaxS3Parts is the largest number of parts that S3 accepts in a multipart upload.
+const MaxS3Parts = 10_000
 
 // s3Write holds the state of one call to Put. Uploads are verified with Content-MD5, which all S3-compatible servers
 // support.
@@ -33,7 +34,7 @@ type s3Write struct {
 
 func (s *s3Store) Put(ctx context.Context, bucket, key string, content *io.SectionReader, previous *remote.File) error {
 	w := &s3Write{s3Store: s, bucket: bucket, key: key, previous: previous}
-	parts := remote.SplitParts(content, maxS3Parts)
+	parts := remote.SplitParts(content, MaxS3Parts)
 	for round := 1; ; round++ {
 		if err := w.checkPrecondition(ctx); err != nil {
 			return err

@@ -34,17 +34,18 @@ func ReadMalformed(t *testing.T, f *format.Format, name, label string, content [
 }
 
 // numCopies returns how many corrupted copies of each file are read.
-func numCopies() int {
+func numCopies(t *testing.T) int {
 	if long.ShortOnWindows() {
 		return 30
 	}
-	return 150
+	return long.Pick(t, 150, 30)
 }
 
 // CheckMalformed calls ReadMalformed on corrupted copies of each original file, and checks that at least a fifth are
 // rejected.
 func CheckMalformed(t *testing.T, f *format.Format, originals ...string) {
 	t.Helper()
+	copies := numCopies(t)
 	for _, original := range originals {
 		whole := []byte(Content(t, original))
 		name := slashpath.Join(t.TempDir(), filepath.Base(original))
@@ -52,12 +53,12 @@ func CheckMalformed(t *testing.T, f *format.Format, originals ...string) {
 			t.Fatal(err)
 		}
 		rejected := 0
-		for what, content := range mutate.Copies(whole, 1, numCopies()) {
+		for what, content := range mutate.Copies(whole, 1, copies) {
 			if ReadMalformed(t, f, name, what, content) != nil {
 				rejected++
 			}
 		}
-		if rejected < numCopies()/5 {
+		if rejected < copies/5 {
 			t.Errorf("%s: only %d corrupt copies were rejected", original, rejected)
 		}
 	}
@@ -67,6 +68,7 @@ func CheckMalformed(t *testing.T, f *format.Format, originals ...string) {
 // test because selecting columns rewrites the Arrow metadata, which may itself be corrupt.
 func CheckCorruptProjection(t *testing.T, f *format.Format, originals ...string) {
 	t.Helper()
+	copies := numCopies(t)
 	random := rand.New(rand.NewPCG(1, 2))
 	rejected := 0
 	for _, original := range originals {
@@ -76,14 +78,14 @@ func CheckCorruptProjection(t *testing.T, f *format.Format, originals ...string)
 		}
 		good, columns := []byte(Content(t, original)), intact[0].Columns
 		name := slashpath.Join(t.TempDir(), filepath.Base(original))
-		for i := range numCopies() {
+		for i := range copies {
 			Write(t, "", name, string(Flip(good, -1-random.IntN(len(good)))))
 			if _, err := Read(f, name, format.Options{Wanted: format.Wanted{columns[i%len(columns)].Name}}); err != nil {
 				rejected++
 			}
 		}
 	}
-	if rejected < numCopies()/30 {
+	if rejected < copies/30 {
 		t.Errorf("only %d corrupt files were rejected", rejected)
 	}
 }

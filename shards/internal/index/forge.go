@@ -9,6 +9,7 @@ import (
 
 // Forge builds an index file with valid checksums from the JSON in text and the length histograms in lengths, without
 // validating either. lengths may be empty, and must not include its trailing checksum.
+// The fuzz tests use Forge to get past the checksums.
 func Forge(text, lengths []byte) []byte {
 	content := compressWithHeader(text)
 	if len(lengths) == 0 {

@@ -1,4 +1,4 @@
-package index_test
+package shards_test
 
 import (
 	"encoding/json"
@@ -16,9 +16,9 @@ import (
 // located by relative path.
 const missingBaseDir = "/no/such/directory/"
 
-// addSeed builds an index for the dataset dir/name, and adds the index's JSON and length histograms to the seed
+// addIndexSeed builds an index for the dataset dir/name, and adds the index's JSON and length histograms to the seed
 // corpus. lengths lists the columns that get a histogram.
-func addSeed(f *testing.F, dir, name string, lengths ...string) {
+func addIndexSeed(f *testing.F, dir, name string, lengths ...string) {
 	file := filepath.Join(dir, "seed.index")
 	opts := shards.IndexOptions{Options: shards.Options{Cache: f.TempDir(), Warn: func(string) {}}, Lengths: lengths}
 	if _, err := shards.WriteIndex(filepath.Join(dir, name), file, opts); err != nil {
@@ -78,21 +78,21 @@ func readThroughIndex(tb testing.TB, dir string, content []byte, whole bool) err
 	return err
 }
 
-// FuzzOpen checks that opening and reading an index with valid checksums but arbitrary content does not panic.
-func FuzzOpen(f *testing.F) {
+// FuzzOpenIndex checks that opening and reading an index with valid checksums but arbitrary content does not panic.
+func FuzzOpenIndex(f *testing.F) {
 	dir := f.TempDir()
-	if err := os.CopyFS(dir, os.DirFS("../format/testdata")); err != nil {
+	if err := os.CopyFS(dir, os.DirFS("internal/format/testdata")); err != nil {
 		f.Fatal(err)
 	}
 	if err := os.WriteFile(filepath.Join(dir, "lists.jsonl"), []byte("{\"ids\": [1]}\n{\"ids\": [2, 3]}\n"), 0o666); err != nil {
 		f.Fatal(err)
 	}
-	addSeed(f, dir, "lists.jsonl", "ids")
+	addIndexSeed(f, dir, "lists.jsonl", "ids")
 	for _, name := range []string{
 		"arrays.npz", "csv", "datasets.parquet", "described/csv", "idx", "images", "jsonl", "mds/zstd", "npy", "table.feather",
 		"tfrecord", "webdataset",
 	} {
-		addSeed(f, dir, name)
+		addIndexSeed(f, dir, name)
 	}
 	f.Fuzz(func(t *testing.T, text, lengths []byte, whole bool) {
 		_ = readThroughIndex(t, dir, index.Forge(text, lengths), whole)

@@ -1,7 +1,0 @@
-//go:build !nocloud
-
-package gcs
-
-const MetadataTimeout = metadataTimeout
-
-var MetadataToken = metadataToken

@@ -1,3 +1,0 @@
-package hub
-
-const MaxSiblings = maxSiblings
