@@ -207,9 +207,11 @@ def _encode_with_metadata(image: Image, codec: Codec, original: Original | None)
 def _encode_tiff(image: Image, profile: bytes, entries: Info) -> bytes:
     """Encode an image as TIFF, the fallback for modes and metadata that PNG does not support.
 
-    An image with a "transparency" entry is encoded as PNG without the metadata instead.
+    An image with a "transparency" entry or with alpha in its palette is encoded as PNG without the metadata instead,
+    because TIFF supports neither.
     """
-    if "transparency" in image.info:  # only PNG supports this entry
+    has_palette_alpha = image.mode == "P" and getattr(image.palette, "mode", "") == "RGBA"
+    if has_palette_alpha or "transparency" in image.info:
         return encode_image(image, Codec(), b"")
     tags = image_info.read_exif({"exif": entries.get("exif")})
     for key, tag in ("xmp", 700), ("comment", 270):

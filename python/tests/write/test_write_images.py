@@ -273,6 +273,21 @@ def test_icc_profile_too_large_for_png_is_preserved(tmp_path):
         np.testing.assert_array_equal(next(iter(loader))["image"][0], image)
 
 
+@pytest.mark.parametrize("profile_size", [200, 2 << 20])
+def test_palette_alpha_is_preserved(tmp_path, profile_size):
+    """Pillow 13.1 keeps these alpha values in the palette, and earlier versions in Image.info."""
+    file = encode_noise_image("PNG", "P", transparency=bytes(range(256)))
+
+    def flip_and_add_profile(image):
+        image = ImageOps.flip(image)
+        image.info["icc_profile"] = make_icc_profile(size=profile_size)
+        return image
+
+    path = write_image_table(tmp_path, [file])
+    _, [image] = write_and_read_images(tmp_path, path, transform={"image": flip_and_add_profile})
+    assert image.convert("RGBA").tobytes() == ImageOps.flip(open_image(file)).convert("RGBA").tobytes()
+
+
 def test_writing_image_folder_preserves_alpha_channel(tmp_path):
     _, [image] = write_and_read_images(
         tmp_path,
