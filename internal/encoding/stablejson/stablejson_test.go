@@ -17,19 +17,37 @@ type (
 func (v verbatim) MarshalText() ([]byte, error)    { return v[:], nil }
 func (h hexadecimal) MarshalText() ([]byte, error) { return fmt.Appendf(nil, "%x", string(h)), nil }
 
-// wrapper encodes an unexported field, and can contain a cycle.
-type wrapper struct {
-	text string
-	next *wrapper
+// bytesAsText encodes its bytes as a JSON string, and textAsBytes encodes its text in Base64.
+type (
+	bytesAsText struct{ data []byte }
+	textAsBytes struct{ text string }
+)
+
+func (b bytesAsText) MarshalJSON() ([]byte, error) { return json.Marshal(string(b.data)) }
+func (t textAsBytes) MarshalJSON() ([]byte, error) { return json.Marshal([]byte(t.text)) }
+
+func (b *bytesAsText) UnmarshalJSON(text []byte) error {
+	var s string
+	err := json.Unmarshal(text, &s)
+	b.data = []byte(s)
+	return err
 }
 
-func (w *wrapper) MarshalJSON() ([]byte, error) { return json.Marshal(w.text) }
+// cycle refers to itself through a field that encoding/json omits.
+type cycle struct {
+	Text string
+	Next *cycle `json:",omitzero"`
+}
+
+func (*cycle) IsZero() bool { return true }
 
 type embedded struct{ Inner string }
 
 // The expected texts are those of json.Marshal in Go 1.26.
 func TestInvalidUTF8IsEscaped(t *testing.T) {
 	const char = "\ufffd"
+	loop := &cycle{Text: "\xff"}
+	loop.Next = loop
 	for _, tt := range []struct {
 		value    any
 		want     string
@@ -38,6 +56,9 @@ func TestInvalidUTF8IsEscaped(t *testing.T) {
 		{"\xff", `"\ufffd"`, true},
 		{[]string{"<\"\xe2\x82" + char + "\\", char}, `["\u003c\"\ufffd\ufffd` + char + `\\","` + char + `"]`, true},
 		{map[string]any{"\xe4": 1, "😀": []any{"a\xff"}, "z": nil}, `{"z":null,"\ufffd":1,"😀":["a\ufffd"]}`, true},
+		{[]string{char, "\xff", char}, `["` + char + `","\ufffd","` + char + `"]`, true},
+		{map[string]string{"b": char + "\xff", "a": "\xff" + char}, `{"a":"\ufffd` + char + `","b":"` + char + `\ufffd"}`, true},
+		{[]*cycle{loop, loop}, `[{"Text":"\ufffd"},{"Text":"\ufffd"}]`, true},
 		{map[verbatim]*verbatim{{0xff}: nil}, `{"\ufffd":null}`, true},
 		{[]*verbatim{{0xff}}, `["\ufffd"]`, true},
 		{struct{ embedded }{embedded{"\xff"}}, `{"Inner":"\ufffd"}`, true},
@@ -63,12 +84,18 @@ func TestInvalidUTF8IsEscaped(t *testing.T) {
 }
 
 func TestReplacementInMarshalJSONIsFound(t *testing.T) {
-	for text, want := range map[string]bool{"\xff": true, "\ufffd": false} {
-		w := &wrapper{text: text}
-		w.next = w
-		encoded, _ := json.Marshal(w)
-		if got := ReplacesInvalid(encoded, w); got != want {
-			t.Errorf("%+q: got %t, want %t", text, got, want)
+	for _, tt := range []struct {
+		value any
+		want  bool
+	}{
+		{[]bytesAsText{{[]byte("caf\xe9")}}, true},
+		{[]bytesAsText{{[]byte("caf\ufffd")}}, false},
+		{[]bytesAsText{{[]byte(`\ufffd`)}}, false},
+		{[]any{textAsBytes{"\xff"}, "\ufffd"}, false},
+	} {
+		encoded, _ := json.Marshal(tt.value)
+		if got := ReplacesInvalid(encoded, tt.value); got != tt.want {
+			t.Errorf("%+q: got %t, want %t", tt.value, got, tt.want)
 		}
 	}
 }
