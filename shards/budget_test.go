@@ -107,7 +107,7 @@ func TestCacheThrashingCausesWarning(t *testing.T) {
 func TestTablesShareCacheSizeLimit(t *testing.T) {
 	defer shards.SetMaxEagerBytes(0)()
 	a, b := writeEqualParts(t, 12), writeEqualParts(t, 6)
-	turns := fullOrShort(t, 60, 24)
+	turns := longOrQuick(t, 60, 24)
 	for _, parts := range []int64{4, 10} { // the combined working set is 6 parts
 		synctest.Test(t, func(t *testing.T) {
 			var warned atomic.Bool

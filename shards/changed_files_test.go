@@ -18,7 +18,7 @@ import (
 // downloaded.
 func TestCacheIsReusedAfterOneFileChanges(t *testing.T) {
 	defer shards.SetMinJoinedChunks(5)() // 3 files per shard
-	for _, ending := range subsampleIfShort(t, []string{".jsonl", ".parquet"}) {
+	for _, ending := range subsampleUnlessLong(t, []string{".jsonl", ".parquet"}) {
 		files, warm := numberedFiles(t, ending, 16), shards.Options{Cache: t.TempDir()}
 		dir := writeFiles(t, t.TempDir(), files)
 		store := newRecordingServer(t, dir)

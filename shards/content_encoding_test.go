@@ -139,7 +139,7 @@ func TestContentEncodingDoesNotAffectRows(t *testing.T) {
 func TestGzipFileWithGzipContentEncoding(t *testing.T) {
 	text := strings.Repeat("{\"x\":1}\n", 100)
 	dir := writeFiles(t, t.TempDir(), map[string]string{"a.jsonl.gz": text, "b.jsonl.gz": text})
-	for _, e := range subsampleIfShort(t, []encodingMode{gzipped, transcoded, decompressed}) {
+	for _, e := range subsampleUnlessLong(t, []encodingMode{gzipped, transcoded, decompressed}) {
 		b := startMockBucket(t, dir, e)
 		for _, path := range []string{b.url, b.url + "{a,b}.jsonl.gz", b.web + "{a,b}.jsonl.gz"} {
 			checkWarning(t, path, shards.Options{}, 200, "")

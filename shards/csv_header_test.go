@@ -28,7 +28,7 @@ func generateLines(pattern string) (text string) {
 
 func TestMissingCSVHeaderCausesWarning(t *testing.T) {
 	const names = "{Ana/Ben/Cem/Dov/Eli/Fay/Gus}{berg/dal/ez/ford/gaard}"
-	for _, c := range subsampleIfShort(t, []struct{ header, row string }{
+	for _, c := range subsampleUnlessLong(t, []struct{ header, row string }{
 		{"path|text", "wavs/clip-0#.wav|The bell rang # times, and stopped."},
 		{"clip|spoken|normalized", "LJ001-00#|printing in the sense of " + names + "|printing in the sense of " + names},
 		{"photo,animal", names + ".jpg,{cat/dog}"},

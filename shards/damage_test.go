@@ -257,7 +257,7 @@ func TestCacheCorruptionDoesNotChangeRows(t *testing.T) {
 		},
 	}
 	filled := wide.Cache
-	for _, name := range subsampleIfShort(t, names) {
+	for _, name := range subsampleUnlessLong(t, names) {
 		for what, change := range changes {
 			wide.Cache = copyToTempDir(t, filled)
 			narrow.Cache = wide.Cache

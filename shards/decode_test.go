@@ -321,7 +321,7 @@ func TestSharedCacheStaysWithinDiskCapacity(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	for step := range fullOrShort(t, 600, 150) {
+	for step := range longOrQuick(t, 600, 150) {
 		for rank, table := range tables {
 			order := sampler.Distributed{Order: sampler.Interleaved(rows, 2), Global: 40, Rank: rank, World: 2}
 			for step := range order.Batches().Epoch(0, step) {
@@ -347,7 +347,7 @@ func TestReadWaitsForFreeDiskSpace(t *testing.T) {
 		return 1 << 29, 1 << 30
 	}))
 	dir := writeIDXFiles(t, 5, 5)
-	for _, times := range subsampleIfShort(t, []int64{5, math.MaxInt64}) {
+	for _, times := range subsampleUnlessLong(t, []int64{5, math.MaxInt64}) {
 		synctest.Test(t, func(t *testing.T) {
 			full.Store(0)
 			table := mustOpen(t, dir, shards.Options{Cache: t.TempDir()})

@@ -98,7 +98,7 @@ func readFirstColumn(t *testing.T, name string, opts shards.Options) (string, er
 // checkDiscoveryCases opens each case locally and remotely, and checks the rows and messages. If Open returns a
 // SplitError, it also checks that each suggested path selects the same rows as Options.Split.
 func checkDiscoveryCases(t *testing.T, cases []discoveryCase) {
-	for _, c := range subsampleIfShort(t, cases) {
+	for _, c := range subsampleUnlessLong(t, cases) {
 		for _, root := range c.createDatasets(t) {
 			messages := ""
 			opts := shards.Options{Split: c.split, Config: c.config, Cache: t.TempDir(), Warn: func(s string) { messages += s + "\n" }}

@@ -92,7 +92,7 @@ func TestPerFileStreamsMatchOpen(t *testing.T) {
 	}
 	fits := map[[2]string]bool{{"1.5", "2.5"}: true, {"1.5", "4"}: true, {"1.5", ""}: true, {"3", inexact}: true, {"word", "007"}: true}
 	isSelected := long.OneIn(t, 3)
-	stride := fullOrShort(t, 4, 8)
+	stride := longOrQuick(t, 4, 8)
 	for i, head := range heads {
 		for k, late := range lates {
 			// test every pair for floats, which accept the most values

@@ -240,19 +240,19 @@ func arrowValueBytes(a arrow.Array) []byte {
 	return a.Data().Buffers()[1].Bytes()[:n]
 }
 
-// fullOrShort returns full if the long tests are enabled, and short otherwise. It also returns short with -short, which
+// longOrQuick returns full if the long tests are enabled, and quick otherwise. It also returns quick with -short, which
 // CI passes when it uses the race detector.
-func fullOrShort(t *testing.T, full, short int) int {
+func longOrQuick(t *testing.T, full, quick int) int {
 	if testing.Short() {
-		return short
+		return quick
 	}
-	return long.Pick(t, full, short)
+	return long.Pick(t, full, quick)
 }
 
-// subsampleIfShort returns every third test case in the runs for which fullOrShort returns short, and all cases
+// subsampleUnlessLong returns every third test case in the runs for which longOrQuick returns quick, and all cases
 // otherwise. Use it when all cases exercise the same concurrent code, so that a subset is enough for the race detector.
-func subsampleIfShort[T any](t *testing.T, cases []T) (subset []T) {
-	stride := fullOrShort(t, 1, 3)
+func subsampleUnlessLong[T any](t *testing.T, cases []T) (subset []T) {
+	stride := longOrQuick(t, 1, 3)
 	for i := 0; i < len(cases); i += stride {
 		subset = append(subset, cases[i])
 	}

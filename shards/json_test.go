@@ -80,7 +80,7 @@ func numberedRows(n int, row string) (rows []string) {
 
 // JSON columns get the expected types and values, whether the rows are in one file or in separate files.
 func TestJSONTypeInference(t *testing.T) {
-	for _, c := range subsampleIfShort(t, []struct{ rows, columns, want, say string }{
+	for _, c := range subsampleUnlessLong(t, []struct{ rows, columns, want, say string }{
 		{`{"a":"007"} {"a":52}`, "", `a=json|"007"|52`, ""},
 		{`{"a":true} {"a":1} {"a":1.0}`, "", `a=json|true|1|1.0`, ""},
 		{`{"a":{"b":1}} {"a":2}`, "", `a=json|{"b":1}|2`, ""},
@@ -115,7 +115,7 @@ func TestJSONTypeInference(t *testing.T) {
 }
 
 func TestJSONObjectsUsedAsMapsAreNotFlattened(t *testing.T) {
-	rows := numberedRows(fullOrShort(t, 20_000, 4000), `{"id":#,"s":{"u#":1}}`+"\n")
+	rows := numberedRows(longOrQuick(t, 20_000, 4000), `{"id":#,"s":{"u#":1}}`+"\n")
 	const want = `id=[0 1 2] s=json|{"u0":1}|{"u1":1}|{"u2":1}`
 	dir := writeTextFiles(t, ".jsonl", strings.Join(rows, ""))
 	checkFirstRows(t, dir, shards.Options{}, want, "")
@@ -137,12 +137,12 @@ func TestJSONObjectsUsedAsMapsAreNotFlattened(t *testing.T) {
 // still be read back correctly.
 func TestJSONWideRows(t *testing.T) {
 	row := "{" + strings.ReplaceAll(strings.Join(numberedRows(1000, `"n#":?,"s#":"row number ?"`), ","), "?", "#") + "}"
-	table, err := shards.Open(writeTextFiles(t, ".jsonl", strings.Join(numberedRows(fullOrShort(t, 150, 50), row), "\n")), shards.Options{Cache: t.TempDir(), Columns: []string{"n999", "s999"}})
+	table, err := shards.Open(writeTextFiles(t, ".jsonl", strings.Join(numberedRows(longOrQuick(t, 150, 50), row), "\n")), shards.Options{Cache: t.TempDir(), Columns: []string{"n999", "s999"}})
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer table.Close()
-	for i := range fullOrShort(t, 150, 50) {
+	for i := range longOrQuick(t, 150, 50) {
 		b, err := table.Read(t.Context(), batch.Step{Samples: []int{i}})
 		if err != nil {
 			t.Fatal(err)

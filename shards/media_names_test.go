@@ -105,7 +105,7 @@ func readFileNameColumn(t *testing.T, path string, opts shards.Options) string {
 }
 
 func TestFileNameColumnIsIncludedOnlyIfSelected(t *testing.T) {
-	for _, c := range subsampleIfShort(t, []struct {
+	for _, c := range subsampleUnlessLong(t, []struct {
 		files         map[string]string
 		column, names string
 	}{

@@ -375,7 +375,7 @@ func TestChecksumsDetectBitFlips(t *testing.T) {
 	}
 	defer f.Close()
 	quiet := 0 // number of corruptions that only the checksum detects
-	stride := fullOrShort(t, 1, 5)
+	stride := longOrQuick(t, 1, 5)
 	for i := 0; i < len(content); i += stride {
 		b := content[i]
 		if _, err := f.WriteAt([]byte{b ^ 1<<(i%8)}, int64(i)); err != nil {
@@ -394,7 +394,7 @@ func TestChecksumsDetectBitFlips(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if quiet < fullOrShort(t, 57, 11) {
+	if quiet < longOrQuick(t, 57, 11) {
 		t.Errorf("only the checksum found %d damaged bytes, want at least the 57 values", quiet)
 	}
 	mustOpen(t, dir, shards.Options{Checksums: true})

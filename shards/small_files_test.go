@@ -16,7 +16,7 @@ func TestSmallFilesAreMergedIntoShards(t *testing.T) {
 	defer shards.SetMaxEagerBytes(0)()
 	defer shards.SetMinJoinedChunks(32)()
 	const files = 300
-	for _, c := range subsampleIfShort(t, []struct {
+	for _, c := range subsampleUnlessLong(t, []struct {
 		suffix, header string
 		row            func(i int) string
 	}{

@@ -196,16 +196,13 @@ func readTableOrStream(t *testing.T, path string, opts shards.Options, streamed 
 }
 
 func TestEveryFormatReportsTruncation(t *testing.T) {
-	isSelected := long.OneIn(t, 2)
 	for _, c := range truncationCases(t) {
 		t.Run(c.name, func(t *testing.T) {
 			size := len(c.content)
 			cuts := []int{4, 7, 11, 30, size / 7, size / 3, size/2 + 3, size * 4 / 5, size - 9, size - 1}
-			for _, at := range append([]int{size}, subsampleIfShort(t, cuts)...) {
+			cuts = long.Pick(t, subsampleUnlessLong(t, cuts), []int{11, size / 3})
+			for _, at := range append([]int{size}, cuts...) {
 				if at < 4 || at > size { // a prefix shorter than a magic number cannot be recognized
-					continue
-				}
-				if !isSelected() {
 					continue
 				}
 				start := c.content[:at]

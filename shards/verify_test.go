@@ -271,7 +271,7 @@ func TestOpenRejectsTruncatedShard(t *testing.T) {
 	if rows := tryReadFile(t, name); rows != 5 {
 		t.Fatalf("the intact shard has %d rows, want 5", rows)
 	}
-	stride := fullOrShort(t, 1, 5)
+	stride := longOrQuick(t, 1, 5)
 	for n := len(content) - 1; n >= 0; n -= stride {
 		if err := os.Truncate(name, int64(n)); err != nil {
 			t.Fatal(err)

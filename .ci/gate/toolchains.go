@@ -17,7 +17,7 @@ func usesNewestGo() bool {
 }
 
 // testNewestGo queues a step that runs the short tests of the five stages with newestGo, and one that downloads it.
-// It queues nothing if all steps use that release, either now or in the second run of --all.
+// It queues nothing if that release is already in use, or with the nightly steps, which --all repeats with it.
 func (p *plan) testNewestGo() {
 	if p.nightlySteps || usesNewestGo() {
 		return

@@ -63,8 +63,8 @@ func TestOldIndexesKeepReadingOptions(t *testing.T) {
 	})
 }
 
-// An index that an earlier release wrote repeats its stored warning about a missing file. It does not cause the
-// warning that releases up to v0.10.0 misread na_values with a comma, because it records that it was built after the fix.
+// An index that an earlier release wrote repeats its stored warning about a missing file. Releases up to v0.10.0
+// misread na_values that contain a comma. This index records that it is newer, so it causes no warning about that.
 func TestOldIndexesKeepWarnings(t *testing.T) {
 	forReleasesSince(t, twelfth, func(t *testing.T, r release) {
 		index := r.path("warnings/scores.index")

@@ -15,7 +15,6 @@ func TestLockFileOwnedByAnotherUser(t *testing.T) {
 	if os.Geteuid() != 0 {
 		t.Skip("only root can start a process of another user")
 	}
-	defer syscall.Umask(syscall.Umask(0o022)) // the other user must be able to read root's lock file
 	dir := t.TempDir()
 	if err := os.Chmod(dir, 0o777); err != nil {
 		t.Fatal(err)

@@ -14,12 +14,16 @@ import (
 	"os"
 	"path"
 	"runtime/debug"
+	"slices"
 	"strings"
 )
 
 // IsolatedVariable is set once the environment is clean, and subprocesses inherit it. A test that builds a subprocess's
 // environment from scratch must set it to 1.
 const IsolatedVariable = "SHARDFEED_TEST_ISOLATED"
+
+// benchmarkSettings are kept under go test -bench, because they choose what is measured.
+var benchmarkSettings = []string{"GOGC", "GOMEMLIMIT", "OMP_NUM_THREADS", "SHARDFEED_BLAS"}
 
 //go:embed variables.txt
 var patterns string
@@ -28,8 +32,11 @@ func init() {
 	if os.Getenv(IsolatedVariable) != "" {
 		return
 	}
+	os.Setenv(IsolatedVariable, "1")
 	for _, variable := range os.Environ() {
-		if name, _, _ := strings.Cut(variable, "="); shouldRemove(name) {
+		name, _, _ := strings.Cut(variable, "=")
+		isMeasured := runsBenchmarks() && slices.Contains(benchmarkSettings, name)
+		if shouldRemove(name) && !isMeasured {
 			os.Unsetenv(name)
 		}
 	}
@@ -49,10 +56,16 @@ func init() {
 
 	// The runtime has already read GOMEMLIMIT and GOGC. The tests have small heaps, so they would spend much of their
 	// time on garbage collection with the default percentage.
-	debug.SetMemoryLimit(math.MaxInt64)
-	debug.SetGCPercent(400)
+	if !runsBenchmarks() {
+		debug.SetMemoryLimit(math.MaxInt64)
+		debug.SetGCPercent(400)
+	}
 	resetFileSettings()
-	os.Setenv(IsolatedVariable, "1")
+}
+
+// runsBenchmarks reports whether go test was given -bench. The flags have not been parsed yet.
+func runsBenchmarks() bool {
+	return slices.ContainsFunc(os.Args[1:], func(arg string) bool { return arg == "-test.bench" || strings.HasPrefix(arg, "-test.bench=") })
 }
 
 // shouldRemove reports whether the named variable matches a pattern in variables.txt, and none of its exceptions.

@@ -6,6 +6,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"runtime"
+	"runtime/debug"
 	"slices"
 	"strings"
 	"testing"
@@ -15,10 +16,10 @@ import (
 
 const printVariable = "TESTENV_PRINT"
 
-// TestMain runs the tests, or prints the environment if printVariable is set.
+// TestMain runs the tests, or prints the environment and the GC percentage if printVariable is set.
 func TestMain(m *testing.M) {
 	if os.Getenv(printVariable) != "" {
-		fmt.Print(strings.Join(os.Environ(), "\n"))
+		fmt.Printf("%s\nGC percentage %d", strings.Join(os.Environ(), "\n"), debug.SetGCPercent(100))
 		return
 	}
 	m.Run()
@@ -66,6 +67,22 @@ func TestLinksInTempDirAreResolved(t *testing.T) {
 	}
 	if !slices.Contains(environmentOfChild(t, "TMPDIR="+link+"/", IsolatedVariable+"="), "TMPDIR="+dir) {
 		t.Errorf("TMPDIR is not %s", dir)
+	}
+}
+
+func TestOnlyBenchmarksKeepTheCallersTuning(t *testing.T) {
+	for flag, isKept := range map[string]bool{"-test.bench=.": true, "-test.run=.": false} {
+		cmd := exec.Command(os.Args[0], flag)
+		cmd.Env = append(os.Environ(), printVariable+"=1", IsolatedVariable+"=", "GOGC=50", "SHARDFEED_BLAS=vek")
+		out, err := cmd.Output()
+		if err != nil {
+			t.Fatal(err)
+		}
+		for _, line := range []string{"SHARDFEED_BLAS=vek", "GC percentage 50"} {
+			if strings.Contains(string(out), line) != isKept {
+				t.Errorf("with %s, the output contains %q: %t, want %t", flag, line, !isKept, isKept)
+			}
+		}
 	}
 }
 

@@ -166,7 +166,8 @@ def _load_file(recording: Recording, self: Any) -> object:
 
     The image's other attributes are updated as if it had been loaded.
     """
-    if has_core(self) and self.format != "WEBP":  # since Pillow 13.1, the WebP plugin decodes before it calls this
+    # Since Pillow 13.1, a WebP image is already decoded here. It continues below, so that the statistics name its file.
+    if has_core(self) and self.format != "WEBP":
         return _load(recording, self)
     mode, size = self.mode, self.size
     is_jpeg = (

@@ -21,6 +21,7 @@ import (
 	"github.com/shardfeed/shardfeed/internal/platform/portable"
 	"github.com/shardfeed/shardfeed/internal/testsupport/freeport"
 	"github.com/shardfeed/shardfeed/internal/testsupport/netns"
+	"github.com/shardfeed/shardfeed/internal/testsupport/timeouts"
 )
 
 // printRestartEnv runs in a rank's process and prints the environment variables related to restarts. Rank 1 then
@@ -181,21 +182,27 @@ func TestStragglerIsTerminatedAfterTimeout(t *testing.T) {
 		t.Errorf("Run returned %v, want rank 1 to fail first and no rank to time out", failed)
 	}
 	// After a failure, the other ranks have one second to exit, regardless of Timeout.
-	cfg = helperConfig("late", 3, "hold")
-	cfg.Timeout = time.Second
-	s = runInBackground(t, cfg)
-	pids := s.readRankPIDs(3)
-	began := time.Now()
-	syscall.Kill(pids["0"], syscall.SIGTERM)
-	if !waitForExit(pids["0"]) {
-		t.Error("rank 0 is left")
-	}
-	syscall.Kill(pids["1"], syscall.SIGKILL)
-	isInTime := waitForExit(pids["1"]) && time.Since(began) < cfg.Timeout/2
-	if failed := s.waitForError(); !isInTime {
-		t.Log("the machine is too busy to kill rank 1 well before the timeout")
-	} else if len(failed.Failures) != 2 || failed.Failures[0].Rank != 1 || failed.Failures[1].Late != 0 {
-		t.Errorf("Run returned %v, want 2 failures, with rank 1 first and no timeout", failed)
+	// An attempt counts only if rank 1 died well before the timeout, so a busy machine may need several.
+	for deadline, isInTime := time.Now().Add(timeouts.Hang), false; !isInTime; {
+		if time.Now().After(deadline) {
+			t.Fatal("no attempt killed rank 1 in time")
+		}
+		cfg = helperConfig("late", 3, "hold")
+		cfg.Timeout = time.Second
+		s = runInBackground(t, cfg)
+		pids := s.readRankPIDs(3)
+		began := time.Now()
+		syscall.Kill(pids["0"], syscall.SIGTERM)
+		if !waitForExit(pids["0"]) {
+			t.Error("rank 0 is left")
+		}
+		syscall.Kill(pids["1"], syscall.SIGKILL)
+		isInTime = waitForExit(pids["1"]) && time.Since(began) < cfg.Timeout/2
+		failed := s.waitForError()
+		isExpected := len(failed.Failures) == 2 && failed.Failures[0].Rank == 1 && failed.Failures[1].Late == 0
+		if isInTime && !isExpected {
+			t.Errorf("Run returned %v, want 2 failures, with rank 1 first and no timeout", failed)
+		}
 	}
 	cfg = helperConfig("well", 3)
 	cfg.Timeout = time.Minute
