@@ -46,11 +46,16 @@ func anonymousMemory() int64 {
 	return int64(samples[0].Value.Uint64() - samples[1].Value.Uint64())
 }
 
+// releaseMemory returns unused memory to the OS. Tests replace it.
+var releaseMemory = func() {
+	runtime.GC() // an extra collection, because buffers in a sync.Pool survive the first one
+	debug.FreeOSMemory()
+}
+
 // watchMemory releases unused memory to the OS, and starts sampling the process's memory usage. Calling peak stops
 // the sampling, and returns the highest value in bytes.
 func watchMemory() (peak func() int64) {
-	runtime.GC() // an extra collection, because buffers in a sync.Pool survive the first one
-	debug.FreeOSMemory()
+	releaseMemory()
 	stop := make(chan struct{})
 	result := make(chan int64)
 	go func() {

@@ -26,6 +26,8 @@ func TestMain(m *testing.M) {
 		}
 		return
 	}
+	// The tests run hundreds of trials on a fake clock. Two collections for each would take minutes on a busy machine.
+	releaseMemory = func() {}
 	os.Exit(m.Run())
 }
 

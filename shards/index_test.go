@@ -187,11 +187,8 @@ func TestIndexMatchesDirectReadForEveryFormat(t *testing.T) {
 		"splits":              {Split: "test", Types: map[string]string{"c": "category"}},
 		"bad":                 {SkipBad: 1},
 	}
-	isSelected := long.OneIn(t, 2)
-	for _, path := range slices.Sorted(maps.Keys(datasets)) {
-		if !isSelected() {
-			continue
-		}
+	subset := []string{"nested", "spark", "splits", "images", "tokens/megatron.bin", "ours", "bad"} // the first three are used below
+	for _, path := range long.Pick(t, slices.Sorted(maps.Keys(datasets)), subset) {
 		opts := datasets[path]
 		t.Run(path, func(t *testing.T) {
 			data, name := filepath.Join(dir, path), strings.ReplaceAll(path, "/", "-")+".index"
