@@ -245,6 +245,7 @@ func (m slowAllocator) Get(n int) ([]byte, error) {
 // When one pipeline stage is slowed down, Measure reports that stage as the bottleneck. Slow downloads are covered by
 // the tests in cmd/shardfeed.
 func TestMeasureIdentifiesBottleneck(t *testing.T) {
+	long.Test(t)
 	var file bytes.Buffer
 	err := png.Encode(&file, image.NewGray(image.Rect(0, 0, 2, 2)))
 	if err != nil {
@@ -347,6 +348,7 @@ func TestMeasureFailsIfOpenIgnoresConfig(t *testing.T) {
 }
 
 func TestMeasureReportsEachWarningOnce(t *testing.T) {
+	long.Test(t)
 	synctest.Test(t, func(t *testing.T) {
 		var warnings []string
 		cfg := twoWorkers

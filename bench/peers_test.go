@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/testsupport/long"
 	"github.com/shardfeed/shardfeed/shards"
 )
 
@@ -131,6 +132,7 @@ func TestRunComparesWithPeerLoader(t *testing.T) {
 
 // If a peer (a competing loader) fails, Run skips that comparison and reports the reason, but returns no error.
 func TestFailingPeerIsSkipped(t *testing.T) {
+	long.Test(t)
 	for fault, why := range map[string]string{
 		"fails":              "No module named 'torch'",
 		"dies":               `subprocess exited (exit status 3); last line of stderr: "Illegal instruction"`,

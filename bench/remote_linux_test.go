@@ -7,9 +7,12 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/shardfeed/shardfeed/internal/testsupport/long"
 )
 
 func TestRemoteBenchmarkCountsDownloadsPerShard(t *testing.T) {
+	long.Test(t)
 	shape := remoteShape{sources: 3, shards: 4, rows: 64, rowBytes: 2000, ranks: 2, batch: 16}
 	s, err := shape.newStore(t.Context(), t.TempDir())
 	if err != nil {

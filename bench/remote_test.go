@@ -9,6 +9,7 @@ import (
 	"testing"
 	"testing/iotest"
 
+	"github.com/shardfeed/shardfeed/internal/testsupport/long"
 	pipe "github.com/shardfeed/shardfeed/pipeline"
 )
 
@@ -49,6 +50,7 @@ func TestRowsFromWrongShardAreDetected(t *testing.T) {
 }
 
 func TestMeasureBytesDownloadedBeforeFirstBatch(t *testing.T) {
+	long.Test(t)
 	// With plain streaming, the first batch needs 128 shards of about 13 KB.
 	shape := remoteShape{sources: 1, shards: 256, rows: 512, rowBytes: 16, ranks: 2, batch: 128}
 	for _, c := range []struct {

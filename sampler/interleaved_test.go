@@ -101,12 +101,13 @@ func (o shardRowOrder) Epoch(shard uint64, epoch int) func(pos int) int {
 
 // The shuffle within each shard passes the same statistical tests as Shuffled.
 func TestInterleavedShufflesRowsWithinShard(t *testing.T) {
+	long.Test(t)
 	if testing.Short() {
 		t.Skip("slow")
 	}
 	epochs := func(i int) (uint64, int) { return 5, i }
 	shards := func(i int) (uint64, int) { return uint64(i), 5 }
-	for rows, trials := range long.Pick(t, map[int]int{2: 20_000, 3: 30_000, 4: 50_000, 5: 60_000}, map[int]int{3: 30_000}) {
+	for rows, trials := range map[int]int{2: 20_000, 3: 30_000, 4: 50_000, 5: 60_000} {
 		for name, draw := range map[string]func(int) (uint64, int){"epochs": epochs, "shards": shards} {
 			if z := permutationZScore(shardRowOrder{rows: rows}, trials, draw); math.Abs(z) > maxZScore {
 				t.Errorf("%d rows over %d %s: %.1f deviations from chance", rows, trials, name, z)

@@ -123,6 +123,7 @@ func differenceZScore(o Order, seed uint64, epoch int) (worst float64) {
 }
 
 func TestShuffledHasNoSerialCorrelation(t *testing.T) {
+	long.Test(t)
 	for _, n := range []int{1_000, 4_096, 4_097, 10_007, 65_536, 65_537, 262_145, 1_048_577} {
 		if testing.Short() && n > 10_007 {
 			break
@@ -160,6 +161,7 @@ func permutationZScore(o Order, trials int, trialParams func(i int) (seed uint64
 }
 
 func TestShuffledPermutationsAreEquallyLikely(t *testing.T) {
+	long.Test(t)
 	if testing.Short() {
 		t.Skip("slow")
 	}
@@ -246,6 +248,7 @@ func adjacencyZScore(o Order, epochs int) float64 {
 }
 
 func TestShuffledSeparatesConsecutiveSamples(t *testing.T) {
+	long.Test(t)
 	if testing.Short() {
 		t.Skip("slow")
 	}

@@ -105,6 +105,7 @@ func TestCacheThrashingCausesWarning(t *testing.T) {
 // Three tables that share a cache stay within its size limit together. They read in turn, like synchronized ranks,
 // but at different rates. A warning is expected only if the cache is smaller than their combined working set.
 func TestTablesShareCacheSizeLimit(t *testing.T) {
+	long.Test(t)
 	defer shards.SetMaxEagerBytes(0)()
 	a, b := writeEqualParts(t, 12), writeEqualParts(t, 6)
 	turns := longOrQuick(t, 60, 24)
@@ -132,6 +133,7 @@ func TestTablesShareCacheSizeLimit(t *testing.T) {
 // Four ranks share a cache, and each needs a large fraction of it for a single batch. They neither deadlock nor
 // exceed the cache size limit.
 func TestRanksSharingSmallCacheDoNotDeadlock(t *testing.T) {
+	long.Test(t)
 	defer shards.SetMaxEagerBytes(0)()
 	dir := writeEqualParts(t, 16)
 	opts := shards.Options{Cache: t.TempDir(), CacheSize: 9 * partBytes / 2, Warn: func(message string) {
@@ -189,6 +191,7 @@ func TestEarlierRunsAreEvictedFirst(t *testing.T) {
 }
 
 func TestCacheRespectsMappedFileLimit(t *testing.T) {
+	long.Test(t)
 	needs.Linux(t, "/proc")
 	defer shards.SetMaxEagerBytes(0)()
 	t.Cleanup(shards.SetMaxFiles(16))

@@ -14,6 +14,7 @@ import (
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/files/cachedir"
+	"github.com/shardfeed/shardfeed/internal/testsupport/long"
 	"github.com/shardfeed/shardfeed/internal/testsupport/testserver"
 	"github.com/shardfeed/shardfeed/shards"
 )
@@ -226,6 +227,7 @@ func formatTable(t *testing.T, path string, opts shards.Options) string {
 // Corrupting any single file in the cache does not change the rows that are read. This includes metadata, cached file
 // listings, and entries that a table reuses for a subset of their columns.
 func TestCacheCorruptionDoesNotChangeRows(t *testing.T) {
+	long.Test(t)
 	files := map[string]string{}
 	for i := range 80 {
 		files[fmt.Sprint(i/40, ".jsonl")] += fmt.Sprintf(`{"id": %d, "kind": "k%d", "any": %s}`+"\n", 1000+i, i%3, []string{`1`, `{"a": [1]}`}[i%2])

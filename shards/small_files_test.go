@@ -7,12 +7,14 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/shardfeed/shardfeed/internal/testsupport/long"
 	"github.com/shardfeed/shardfeed/shards"
 )
 
 // Many small files are merged into a few shards, and return the same rows as a single concatenated file, even if
 // later files add a column or change its type.
 func TestSmallFilesAreMergedIntoShards(t *testing.T) {
+	long.Test(t)
 	defer shards.SetMaxEagerBytes(0)()
 	defer shards.SetMinJoinedChunks(32)()
 	const files = 300

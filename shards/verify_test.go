@@ -260,6 +260,7 @@ func TestMalformedArrowFilesAreHandledSafely(t *testing.T) {
 }
 
 func TestOpenRejectsTruncatedShard(t *testing.T) {
+	long.Test(t)
 	content, err := os.ReadFile(filepath.Join(newImageTable(5).write(t, 0, 2), "part-00000.arrow"))
 	if err != nil {
 		t.Fatal(err)

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/train/testimages"
+	"github.com/shardfeed/shardfeed/internal/testsupport/long"
 	"github.com/shardfeed/shardfeed/internal/testsupport/timeouts"
 	"github.com/shardfeed/shardfeed/trainer/checkpoint"
 )
@@ -98,6 +99,7 @@ func TestErrorsSuggestCommandLineFixes(t *testing.T) {
 }
 
 func TestTrainDropLast(t *testing.T) {
+	long.Test(t)
 	t.Parallel()
 	data := writeSmallDataset(t)
 	for dropLast, steps := range map[bool]int{false: 32, true: 30} {

@@ -7,12 +7,15 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strconv"
+	"strings"
 	"testing"
 
 	"github.com/rogpeppe/go-internal/testscript"
 
 	"github.com/shardfeed/shardfeed/internal/platform/portable"
+	"github.com/shardfeed/shardfeed/internal/testsupport/long"
 	"github.com/shardfeed/shardfeed/internal/testsupport/testenv"
 )
 
@@ -27,6 +30,8 @@ func TestScripts(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	isBenchmark := func(file string) bool { return strings.HasPrefix(filepath.Base(file), "bench") }
+	files = long.Pick(t, files, slices.DeleteFunc(slices.Clone(files), isBenchmark))
 	if raceEnabled { // see TestMain
 		files = []string{"testdata/script/verify.txtar", "testdata/script/benchdata.txtar", "testdata/script/several.txtar"}
 	}

@@ -14,12 +14,14 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/shardfeed/shardfeed/internal/testsupport/long"
 	"github.com/shardfeed/shardfeed/internal/testsupport/needs"
 )
 
 // A second run that uses the same checkpoint or log directory fails with an error that identifies the process holding
 // the lock. If the first run is killed, training can be resumed immediately.
 func TestTrainLocksOutputDirectories(t *testing.T) {
+	long.Test(t)
 	t.Parallel()
 	if testing.Short() {
 		t.Skip("it takes long, above all with the race detector")
@@ -76,6 +78,7 @@ func TestTrainLocksOutputDirectories(t *testing.T) {
 // The end-of-epoch checkpoint is saved before evaluation. If the process crashes during evaluation, the resumed run
 // starts by evaluating that epoch.
 func TestTrainSavesBeforeEvaluation(t *testing.T) {
+	long.Test(t)
 	t.Parallel()
 	data := writeSmallDataset(t)
 	for last := range epochs {

@@ -7,11 +7,14 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/shardfeed/shardfeed/internal/testsupport/long"
 )
 
 // "train --compare 1,2" trains once with each world size. The losses of both runs match those of a standalone run
 // with the same options.
 func TestCompareMatchesStandaloneRun(t *testing.T) {
+	long.Test(t)
 	t.Parallel()
 	data, out := writeSmallDataset(t), filepath.Join(t.TempDir(), "out")
 	// The child runs must ignore SHARDFEED_COMPARE.

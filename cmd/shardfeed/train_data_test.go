@@ -12,6 +12,7 @@ import (
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/train/testimages"
+	"github.com/shardfeed/shardfeed/internal/testsupport/long"
 	"github.com/shardfeed/shardfeed/shards"
 )
 
@@ -86,6 +87,7 @@ func TestTrainOnEncodedImages(t *testing.T) {
 
 // The --skip-bad limit applies to the total number of unreadable images across all ranks.
 func TestSkipBadLimitIsGlobal(t *testing.T) {
+	long.Test(t)
 	t.Parallel()
 	data := testimages.WriteImageDir(t, 3, 7, 20, 31, 40, 50)
 	for _, ranks := range []string{"1", "2", "3"} {

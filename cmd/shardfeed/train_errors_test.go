@@ -15,6 +15,7 @@ import (
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/train/testimages"
+	"github.com/shardfeed/shardfeed/internal/testsupport/long"
 	"github.com/shardfeed/shardfeed/internal/testsupport/needs"
 	"github.com/shardfeed/shardfeed/shards"
 )
@@ -22,6 +23,7 @@ import (
 // Invalid flags, environment variables, datasets and checkpoints each cause the expected exit status and an error
 // message that identifies the problem.
 func TestTrainRejectsInvalidInput(t *testing.T) {
+	long.Test(t)
 	t.Parallel()
 	data, other, temp := writeSmallDataset(t), t.TempDir(), t.TempDir()
 	file := filepath.Join(temp, "file")
@@ -172,6 +174,7 @@ func writeFlattenedImages(t *testing.T, dir string) {
 
 // The convolutional models reject images in channels-last layout, unless the images have only one channel.
 func TestTrainWithChannelsLast(t *testing.T) {
+	long.Test(t)
 	t.Parallel()
 	gray, color := t.TempDir(), t.TempDir()
 	testimages.WriteShards(t, gray, 50, batch.Uint8, 16, 16, 1)
@@ -188,6 +191,7 @@ func TestTrainWithChannelsLast(t *testing.T) {
 // Ranks that are started manually with --init-method can train together. If their options or checkpoints differ, both
 // ranks fail with an error that describes the mismatch.
 func TestTrainWithManuallyStartedRanks(t *testing.T) {
+	long.Test(t)
 	needs.Unix(t, "ranks that are processes")
 	t.Parallel()
 	data, logs, used := writeSmallDataset(t), t.TempDir(), t.TempDir()
@@ -221,6 +225,7 @@ func TestTrainWithManuallyStartedRanks(t *testing.T) {
 
 // An out-of-range label in the training or test set is reported before the first training step.
 func TestTrainRejectsOutOfRangeLabels(t *testing.T) {
+	long.Test(t)
 	t.Parallel()
 	right := slices.Repeat([]int8{0, 1, 2, 9}, 10)
 	for _, c := range []struct {

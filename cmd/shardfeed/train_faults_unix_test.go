@@ -314,6 +314,7 @@ func TestKilledOrSuspendedLauncher(t *testing.T) {
 // With --max-restarts, training recovers from a killed rank and matches an uninterrupted run. The restarted ranks
 // must be able to lock the checkpoint directory even though the killed rank left a child process behind.
 func TestTrainRestartsAfterRankIsKilled(t *testing.T) {
+	long.Test(t)
 	t.Parallel()
 	data, dir := writeSmallDataset(t), t.TempDir()
 	want := mustTrain(t, data)

@@ -14,6 +14,7 @@ import (
 	"testing"
 
 	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/train"
+	"github.com/shardfeed/shardfeed/internal/testsupport/long"
 	"github.com/shardfeed/shardfeed/internal/testsupport/needs"
 )
 
@@ -66,6 +67,7 @@ func TestGoroutineRanksMatchProcesses(t *testing.T) {
 // While ranks run as goroutines, a second run cannot use their checkpoint directory. After any signal, the run resumes
 // exactly.
 func TestGoroutineRanksResumeAfterSignal(t *testing.T) {
+	long.Test(t)
 	t.Parallel()
 	data := writeSmallDataset(t)
 	for signal, wantError := range map[os.Signal]string{

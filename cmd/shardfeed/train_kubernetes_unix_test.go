@@ -19,6 +19,7 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"github.com/shardfeed/shardfeed/internal/testsupport/freeport"
+	"github.com/shardfeed/shardfeed/internal/testsupport/long"
 )
 
 // These types declare the Kubernetes manifest fields that the test reads.
@@ -73,6 +74,7 @@ func readManifests(t *testing.T, name string) map[string]manifest {
 // TestKubernetesExamples runs each pod of the example manifests as a local process. The Job and JobSet examples must
 // produce the same losses as an ordinary two-rank run.
 func TestKubernetesExamples(t *testing.T) {
+	long.Test(t)
 	t.Parallel()
 	files, err := filepath.Glob(filepath.Join("..", "..", "examples", "cluster", "*.yaml"))
 	if err != nil || len(files) != 3 {

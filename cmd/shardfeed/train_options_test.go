@@ -19,6 +19,7 @@ import (
 // With "--tail pad" or "--tail uneven", every sample is used exactly once per epoch, regardless of the world size.
 // "--tail drop" omits the final samples that do not divide evenly among the ranks.
 func TestTrainTailPolicies(t *testing.T) {
+	long.Test(t)
 	t.Parallel()
 	data := writeSmallDataset(t)
 	for _, tail := range []string{"pad", "drop", "uneven"} {
@@ -64,6 +65,7 @@ func TestTrainTailPolicies(t *testing.T) {
 // Accumulating gradients over two steps produces the same losses as doubling the batch size. A run with accumulation
 // also resumes exactly.
 func TestTrainGradientAccumulation(t *testing.T) {
+	long.Test(t)
 	t.Parallel()
 	data := writeSmallDataset(t)
 	large := mustTrain(t, data, "--global-batch", "64")
@@ -152,6 +154,7 @@ func TestTrainSkipsNonFiniteUpdates(t *testing.T) {
 
 // "train --compare" prints a table with one row per configuration, and writes the results as PNG, SVG and JSON files.
 func TestCompareWritesTableAndCharts(t *testing.T) {
+	long.Test(t)
 	t.Parallel()
 	data, out := writeCNNDataset(t), filepath.Join(t.TempDir(), "new")
 	stdout, stderr, status := runShardfeed(t, nil, "train", "--data", data, "--epochs", "1", "--global-batch", "32", "--model", "cnn", "--compare", "1,2,2+syncbn", "--out", out)
@@ -221,6 +224,7 @@ func TestTrainIsDeterministic(t *testing.T) {
 // A class with no test samples has a null accuracy in the JSON summary, and is not reported as the least accurate
 // class.
 func TestAccuracyOfClassWithNoTestSamples(t *testing.T) {
+	long.Test(t)
 	t.Parallel()
 	data := t.TempDir()
 	writeLabeledImages(t, filepath.Join(data, "train"), slices.Repeat([]int8{0, 1, 2, 3, 4, 5, 6, 7, 8, 9}, 10)...)

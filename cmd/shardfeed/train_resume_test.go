@@ -101,19 +101,16 @@ func TestResumeWithDifferentWorldSize(t *testing.T) {
 
 // A run that resumes from any step, with any world size, reads the same global batches as an uninterrupted run.
 func TestTrainResumesFromEveryStep(t *testing.T) {
+	long.Test(t)
 	t.Parallel()
 	data, whole, dir := writeSmallDataset(t), t.TempDir(), t.TempDir()
 	one := func(more ...string) []string { return append([]string{"--epochs", "1"}, more...) }
 	mustTrain(t, data, one("--samples-log", whole, "--checkpoint", dir, "--checkpoint-every", "1", "--keep", "0")...)
 	want := readSamplesLog(t, whole)
-	isSelected := long.OneIn(t, 6)
 	for world := 1; world <= 4; world++ {
 		for at := range perEpoch + 1 {
 			// Test every world size at the start and end of the epoch, and rotate through the sizes in between.
 			if at > 0 && at < perEpoch-1 && at%4 != world-1 {
-				continue
-			}
-			if !isSelected() {
 				continue
 			}
 			t.Run(fmt.Sprintf("step %d on %d ranks", at, world), func(t *testing.T) {
@@ -200,6 +197,7 @@ func TestTrainKeepsBestCheckpoint(t *testing.T) {
 // If the latest checkpoint is corrupt, the error explains how to resume from an earlier one. Following those
 // instructions reproduces the losses of an uninterrupted run.
 func TestResumeWithCorruptLatestCheckpoint(t *testing.T) {
+	long.Test(t)
 	t.Parallel()
 	data := writeSmallDataset(t)
 	want := mustTrain(t, data)

@@ -13,10 +13,12 @@ import (
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/train/testimages"
+	"github.com/shardfeed/shardfeed/internal/testsupport/long"
 	"github.com/shardfeed/shardfeed/trainer/checkpoint"
 )
 
 func TestTrainSelectsEvaluationSplit(t *testing.T) {
+	long.Test(t)
 	t.Parallel()
 	for _, c := range []struct {
 		folders []string // directories to fill with white images
@@ -47,6 +49,7 @@ func TestTrainSelectsEvaluationSplit(t *testing.T) {
 // Data version 1 did not recognize a "val" directory as an evaluation split. A checkpoint saved with that version
 // must keep holding out the same training samples every time it is resumed.
 func TestResumeFromDataVersion1KeepsHoldoutSet(t *testing.T) {
+	long.Test(t)
 	t.Parallel()
 	testResumeKeepsHoldout(t, "val", func(state map[string]json.RawMessage) { delete(state, "options") })
 }
@@ -54,6 +57,7 @@ func TestResumeFromDataVersion1KeepsHoldoutSet(t *testing.T) {
 // Data version 2 did not recognize a "testing" directory as an evaluation split. A checkpoint saved with that version
 // must keep holding out the same training samples every time it is resumed.
 func TestResumeFromDataVersion2KeepsHoldoutSet(t *testing.T) {
+	long.Test(t)
 	t.Parallel()
 	testResumeKeepsHoldout(t, "testing", func(state map[string]json.RawMessage) {
 		state["options"] = regexp.MustCompile(`("data-version":\s*)"3"`).ReplaceAll(state["options"], []byte(`$1"2"`))

@@ -221,6 +221,7 @@ func TestTrainIsIndependentOfWorldSize(t *testing.T) {
 
 // With SyncBatchNorm, training on several ranks produces nearly the same losses as training on one.
 func TestTrainSyncBatchNorm(t *testing.T) {
+	long.Test(t)
 	t.Parallel()
 	data := writeCNNDataset(t)
 	// The losses differ by rounding errors, which grow with each update.

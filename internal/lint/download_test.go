@@ -11,6 +11,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/shardfeed/shardfeed/internal/testsupport/long"
 	"github.com/shardfeed/shardfeed/internal/testsupport/needs"
 )
 
@@ -18,6 +19,7 @@ import (
 const maxDownloadBytes = 9_000_000
 
 func TestModuleDownloadIsSmall(t *testing.T) {
+	long.Test(t)
 	var archive bytes.Buffer
 	w := zip.NewWriter(&archive)
 	for _, name := range moduleFiles(t) {

@@ -19,6 +19,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/shardfeed/shardfeed/internal/testsupport/long"
 	_ "github.com/shardfeed/shardfeed/internal/testsupport/testenv"
 )
 
@@ -317,6 +318,7 @@ func solidProgressiveJPEG(width, height, scans int) []byte {
 func TestJPEGScanLimit(t *testing.T) { runWithAndWithoutLibraries(t, testJPEGScanLimit) }
 
 func testJPEGScanLimit(t *testing.T) {
+	long.Test(t)
 	d := Decoder{Width: 1, Height: 1, Crop: Center(0)}
 	var before, after runtime.MemStats
 	runtime.ReadMemStats(&before)

@@ -13,6 +13,7 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/shardfeed/shardfeed/internal/testsupport/long"
 	"github.com/shardfeed/shardfeed/internal/testsupport/mutate"
 	"github.com/shardfeed/shardfeed/shards/images/internal/fastpng"
 )
@@ -90,7 +91,7 @@ func checkMatchesStdlibPNG(t *testing.T, m image.Image, file []byte, region imag
 func TestFastPNGMatchesStdlib(t *testing.T) {
 	runWithAndWithoutLibraries(t, func(t *testing.T) {
 		r, c := rand.New(rand.NewPCG(1, 2)), new(codec)
-		for i := range 500 {
+		for i := range long.Pick(t, 500, 100) {
 			file, size := randomPNG(r)
 			part := randomRegion(r, size)
 			m := c.decodeFastPNG(file, part)

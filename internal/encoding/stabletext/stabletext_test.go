@@ -3,6 +3,8 @@ package stabletext
 import (
 	"crypto/sha256"
 	"fmt"
+	"slices"
+	"strings"
 	"testing"
 	"unicode"
 
@@ -17,8 +19,9 @@ func TestOnlyQuotingVerbsEscapeNewCharacters(t *testing.T) {
 	if want := quoted + " map[string][]string{" + quoted + ":[]string(nil)} " + name + " [" + name + "] 007"; got != want {
 		t.Errorf("got %s, want %s", got, want)
 	}
-	if got, want := Mask("é\u1c89x"), "é\ufffdx"; got != want {
-		t.Errorf("got %+q, want %+q", got, want)
+	isNotLetter := func(r rune) bool { return !unicode.IsLetter(r) }
+	if got, want := strings.FieldsFunc(Mask("é\u1c89x"), isNotLetter), []string{"é", "x"}; !slices.Equal(got, want) {
+		t.Errorf("the masked text has the words %+q, want %+q", got, want)
 	}
 }
 

@@ -299,7 +299,7 @@ func TestResumedJobMatchesUninterruptedJob(t *testing.T) {
 	defer func(n int) { shardBytes = n }(shardBytes)
 	shardBytes = 100
 	shardSizes, rounds := []int{0, 11, 100}, 2
-	if long.ShortOnWindows() {
+	if triesAll := long.Pick(t, !long.ShortOnWindows(), false); !triesAll {
 		shardSizes, rounds = []int{11}, 1
 	}
 	forEachDestination(t, func(t *testing.T, newPlace func(*testing.T) destination) {
