@@ -11,11 +11,11 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
-	"syscall"
 	"testing"
 
 	"github.com/shardfeed/shardfeed/internal/testsupport/long"
 	"github.com/shardfeed/shardfeed/internal/testsupport/needs"
+	"github.com/shardfeed/shardfeed/internal/testsupport/testenv"
 )
 
 // A second run that uses the same checkpoint or log directory fails with an error that identifies the process holding
@@ -114,9 +114,8 @@ func TestTrainRejectsReadOnlyCheckpointDir(t *testing.T) {
 	defer os.Chmod(dir, 0o777)
 	cmd := exec.Command("shardfeed", trainArgs(data, "--checkpoint", dir, "--resume", "--nproc", "1")...)
 	if os.Geteuid() == 0 { // root ignores file permissions
-		needs.Linux(t, "/proc to run the test binary as another user")
-		cmd.Path = "/proc/self/exe"
-		cmd.SysProcAttr = &syscall.SysProcAttr{Credential: &syscall.Credential{Uid: 65534, Gid: 65534}}
+		needs.Linux(t, "/proc to share directories with another user")
+		cmd.Env = append(os.Environ(), testenv.AsNobody)
 		// That user may be unable to enter the parents of the directories, so it reaches them through /proc.
 		for _, d := range []*string{&data, &dir} {
 			opened, err := os.Open(*d)

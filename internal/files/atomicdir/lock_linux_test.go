@@ -8,6 +8,8 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+
+	"github.com/shardfeed/shardfeed/internal/testsupport/testenv"
 )
 
 // A lock file owned by another user blocks Lock only while that user holds the lock.
@@ -27,12 +29,11 @@ func TestLockFileOwnedByAnotherUser(t *testing.T) {
 	if err := Lock(dir); err != nil {
 		t.Fatal(err)
 	}
-	// The other user may be unable to enter the parents of dir and of the test binary, so it reaches both through /proc.
+	// The other user may be unable to enter the parents of dir, so it reaches dir through /proc.
 	const inheritedDir = "/proc/self/fd/3"
 	nobody := func(cmd *exec.Cmd) {
-		cmd.Path, cmd.Args[0] = "/proc/self/exe", "/proc/self/exe"
 		cmd.ExtraFiles = []*os.File{opened}
-		cmd.SysProcAttr = &syscall.SysProcAttr{Credential: &syscall.Credential{Uid: 65534, Gid: 65534}}
+		cmd.Env = append(cmd.Env, testenv.AsNobody, "ATOMICDIR_NO_GRANDCHILD=1") // that user may be unable to start the binary
 	}
 	if says, _, _ := lockInSubprocess(t, inheritedDir, nobody); !strings.Contains(says, fmt.Sprintf("process %d on ", os.Getpid())) {
 		t.Errorf("while root has the lock, another user's process prints %q", says)

@@ -29,12 +29,14 @@ func lockAndWait(dir string) {
 		fmt.Println("error:", err)
 		os.Exit(1)
 	}
-	child := exec.Command(os.Args[0])
-	child.Env = append(os.Environ(), "ATOMICDIR_LOCK="+noDirectory)
-	child.Stdin, child.Stdout = os.Stdin, os.Stdout
-	if err := child.Start(); err != nil {
-		fmt.Println("error:", err)
-		os.Exit(1)
+	if os.Getenv("ATOMICDIR_NO_GRANDCHILD") == "" {
+		child := exec.Command(os.Args[0])
+		child.Env = append(os.Environ(), "ATOMICDIR_LOCK="+noDirectory)
+		child.Stdin, child.Stdout = os.Stdin, os.Stdout
+		if err := child.Start(); err != nil {
+			fmt.Println("error:", err)
+			os.Exit(1)
+		}
 	}
 	fmt.Println("locked")
 	io.Copy(io.Discard, os.Stdin)
