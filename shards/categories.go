@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/shardfeed/shardfeed/internal/base/fault"
 	"github.com/shardfeed/shardfeed/internal/base/lazy"
 	"github.com/shardfeed/shardfeed/internal/files/splitname"
 	"github.com/shardfeed/shardfeed/internal/remote/redact"
@@ -31,7 +32,10 @@ func inheritTrainingCategories(categories map[string][]string, path string, opts
 	for _, other := range paths {
 		found, err := findFiles(other, &train)
 		defer source.Release(train.Context)
-		if err != nil {
+		if fault.IsStorageFailure(err) {
+			warn(err)
+			return
+		} else if err != nil {
 			continue
 		}
 		rows, err := openRetyped(other, found, train, opts.retypeOptions())

@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/base/fault"
+	"github.com/shardfeed/shardfeed/internal/remote/redact"
 	"github.com/shardfeed/shardfeed/internal/value/coltype"
 	"github.com/shardfeed/shardfeed/shards/typed"
 )
@@ -82,6 +84,7 @@ func DeclaredInFiles(path string, opts Options) []coltype.Type {
 	if isPipe(path) {
 		return nil
 	}
+	warn, subject := opts.withDefaults().Warn, "which types the files of "+redact.Path(path)+" declare"
 	opts.Whole, opts.Nulls, opts.Checksums = true, true, false
 	opts.Matrices, opts.Fill, opts.FillText, opts.Pad, opts.Categories, opts.MaxLength = nil, nil, nil, nil, nil, 0
 	opts.Alloc, opts.Unread, opts.Progress, opts.Skipped, opts.Warn = nil, nil, nil, nil, func(string) {}
@@ -89,10 +92,12 @@ func DeclaredInFiles(path string, opts Options) []coltype.Type {
 	maps.DeleteFunc(opts.Types, func(_, name string) bool { return name == "category" })
 	whole, err := OpenStream(path, opts)
 	if err != nil {
+		fault.WarnIfUnchecked(warn, subject, err)
 		return nil
 	}
 	defer whole.Close()
 	types, err := whole.inner.DeclaredTypes()
+	fault.WarnIfUnchecked(warn, subject, err)
 	isUnknown := func(c Column) bool { return coltype.Find(types, c.Name, 0) == nil }
 	if err != nil || whole.head == nil || !slices.ContainsFunc(whole.head.columns, isUnknown) {
 		return types
@@ -100,6 +105,7 @@ func DeclaredInFiles(path string, opts Options) []coltype.Type {
 	opts.Whole = false
 	flat, err := OpenStream(path, opts)
 	if err != nil {
+		fault.WarnIfUnchecked(warn, subject, err)
 		return types
 	}
 	defer flat.Close()

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/base/fault"
 	"github.com/shardfeed/shardfeed/internal/remote/redact"
 	"github.com/shardfeed/shardfeed/internal/value"
 )
@@ -35,6 +36,7 @@ func (t *Table) checkNestedFill(path string, opts Options) {
 	whole.Types, whole.Categories = nil, nil // a stream can't infer categories
 	stream, err := OpenStream(path, whole)
 	if err != nil { // not every table can be streamed
+		fault.WarnIfUnchecked(opts.Warn, "the keys of Options.Fill", err)
 		return
 	}
 	defer stream.Close()
@@ -55,7 +57,8 @@ func (t *Table) warnUnknownFillKeys(path string, opts Options) {
 		step.Samples[i] = i
 	}
 	rows, err := t.Read(opts.Context, step)
-	if err != nil { // the program gets this error when it reads the rows
+	if err != nil { // the program is told about bad rows when it reads them
+		fault.WarnIfUnchecked(opts.Warn, "the keys of Options.Fill", err)
 		return
 	}
 	defer rows.Release()

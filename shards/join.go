@@ -6,6 +6,8 @@ import (
 	"io/fs"
 	"os"
 
+	"github.com/shardfeed/shardfeed/internal/base/fault"
+	"github.com/shardfeed/shardfeed/internal/files/atomicdir"
 	"github.com/shardfeed/shardfeed/internal/files/disk"
 	"github.com/shardfeed/shardfeed/internal/files/slashpath"
 	"github.com/shardfeed/shardfeed/shards/internal/histogram"
@@ -32,7 +34,7 @@ func join(dir string, tables []string) error {
 	if err := disk.CheckOutput(dir); err != nil {
 		return err
 	}
-	if err := os.MkdirAll(dir, 0o777); err != nil {
+	if err := atomicdir.MkdirAll(dir); err != nil {
 		return err
 	}
 	if err := checkNoOverwrite(dir, tables); err != nil {
@@ -88,7 +90,10 @@ func join(dir string, tables []string) error {
 	if err := disk.Rename(slashpath.Join(temp, histogram.FileName), slashpath.Join(dir, histogram.FileName)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
-	return disk.Rename(slashpath.Join(temp, manifest.Name), slashpath.Join(dir, manifest.Name))
+	if err := disk.Rename(slashpath.Join(temp, manifest.Name), slashpath.Join(dir, manifest.Name)); err != nil {
+		return err
+	}
+	return atomicdir.SyncDir(dir)
 }
 
 // readHistograms returns the stored sequence-length histograms for each shard in tableDir. If none are stored, it
@@ -110,10 +115,14 @@ func checkNoOverwrite(dir string, tables []string) error {
 		return fmt.Errorf("joining the tables would overwrite %s: %w; move the file, or use a different output "+
 			"directory", slashpath.Join(dir, name), fs.ErrExist)
 	}
-	if _, err := manifest.Read(dir); err != nil && !errors.Is(err, fs.ErrNotExist) {
+	if _, err := manifest.Read(dir); fault.IsStorageFailure(err) {
+		return err
+	} else if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return overwriteError(manifest.Name)
 	}
-	if _, err := histogram.Read(dir, 0); err != nil {
+	if _, err := histogram.Read(dir, 0); fault.IsStorageFailure(err) {
+		return err
+	} else if err != nil {
 		return overwriteError(histogram.FileName)
 	}
 	n := 0
@@ -124,10 +133,16 @@ func checkNoOverwrite(dir string, tables []string) error {
 		}
 		for _, s := range index.Shards {
 			// Check the destination before the source, because another process may move the shard in between.
-			if to, err := os.Lstat(slashpath.Join(dir, mapped.ShardName(n))); err == nil {
-				if from, err := os.Lstat(slashpath.Join(table, s.Name)); err == nil && !os.SameFile(from, to) {
-					return overwriteError(mapped.ShardName(n))
-				}
+			var from fs.FileInfo
+			to, err := os.Lstat(slashpath.Join(dir, mapped.ShardName(n)))
+			if err == nil {
+				from, err = os.Lstat(slashpath.Join(table, s.Name))
+			}
+			if fault.IsStorageFailure(err) {
+				return err
+			}
+			if err == nil && !os.SameFile(from, to) {
+				return overwriteError(mapped.ShardName(n))
 			}
 			n++
 		}

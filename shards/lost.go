@@ -64,7 +64,7 @@ func (t *Table) detectLostFile(ctx context.Context, row int, err error) error {
 		return cache.WrapIfLost(ctx, t.rows, row, err)
 	}
 	name := t.File(row)
-	if _, missing := os.Stat(name); !errors.Is(missing, fs.ErrNotExist) {
+	if _, missing := os.Stat(name); !errors.Is(missing, fs.ErrNotExist) { // in doubt, err is reported
 		return err
 	}
 	shards := mapped.NewSubtables(t.Rows())
@@ -72,7 +72,7 @@ func (t *Table) detectLostFile(ctx context.Context, row int, err error) error {
 	for _, i := range source.FilesToProbe(shards.At(row), len(shards.All)) {
 		witnesses = append(witnesses, source.File{Name: t.File(shards.All[i].First)})
 	}
-	if source.ConfirmLost(ctx, source.File{Name: name}, witnesses) != nil {
+	if source.ConfirmLost(ctx, source.File{Name: name}, witnesses) != nil { // likewise
 		return err
 	}
 	return &cache.LostError{File: name, First: shards.ForRow(row).First, End: shards.ForRow(row).End, Err: err}

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/shardfeed/shardfeed/internal/base/fault"
 	"github.com/shardfeed/shardfeed/internal/base/printable"
 	"github.com/shardfeed/shardfeed/internal/remote/redact"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
@@ -98,7 +99,8 @@ func trainingMatrixColumns(path, matrix string, opts Options) (members []string,
 	train.Whole = false
 	for _, other := range paths {
 		stream, err := OpenStream(other, train)
-		if err != nil { // the error is reported when the training split itself is read
+		if err != nil { // invalid data is reported when the training split itself is read
+			fault.WarnIfUnchecked(opts.Warn, "the columns of the training split", err)
 			continue
 		}
 		defer stream.Close()

@@ -1,6 +1,7 @@
 package shards
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"maps"
@@ -8,6 +9,7 @@ import (
 	"slices"
 	"sync"
 
+	"github.com/shardfeed/shardfeed/internal/base/fault"
 	"github.com/shardfeed/shardfeed/internal/files/inflight"
 	"github.com/shardfeed/shardfeed/internal/files/slashpath"
 	"github.com/shardfeed/shardfeed/shards/internal/discover"
@@ -64,6 +66,9 @@ func (o *openedFiles) checkUnchanged(ctx context.Context, files []source.File) e
 			return nil
 		}
 		info, err := requests.Stat(ctx, slashpath.Resolve(o.workDir, f.Name))
+		if fault.IsTransient(err) { // a file that was removed or made unreadable still has its opened contents
+			return cmp.Or(context.Cause(ctx), fmt.Errorf("cannot check whether a file has changed: %w", err))
+		}
 		if err == nil && !f.IsSameVersion(info) {
 			return fmt.Errorf("%s was modified or replaced after the dataset was opened, or its permissions or hard links changed", f.Name)
 		}

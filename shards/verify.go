@@ -134,7 +134,7 @@ func verifySubset(ctx context.Context, path string, found *discover.Found, opts 
 			verifyByDecoding(ctx, name, arrow.Format, &format.Set{Files: files[name], Options: opts}, nil, func(p Problem) { err = p.Err })
 		}
 		if errors.Is(err, ipcfile.ErrEncoding) && mapped.NeedsDecoding(name, found.Manifests) {
-			if f, file, unknown := discover.DetectFormat(ctx, name, files[name], opts); unknown == nil {
+			if f, file, unknown := discover.DetectFormat(ctx, name, files[name], opts); unknown == nil { // otherwise err is reported
 				if d := verifyByDecoding(ctx, name, f, &format.Set{Files: file, Options: opts}, decode, func(Problem) {}); d.Bad == 0 && d.Rows > 0 {
 					v.Rows += d.Rows
 					continue

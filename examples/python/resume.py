@@ -39,7 +39,9 @@ def train(folder: Path, kill: bool) -> None:
                 print(batch.epoch, batch.index, *samples.tolist(), file=log)
                 dist.barrier()  # your training step
                 if rank == 0 and batch.index % 10 == 9:
-                    (folder / "new").write_text(json.dumps(loader.state_dict()))
+                    with (folder / "new").open("w") as file:
+                        print(json.dumps(loader.state_dict()), file=file, flush=True)
+                        os.fsync(file.fileno())
                     (folder / "new").rename(state)
 
 

@@ -5,6 +5,7 @@ Start it again on any number of ranks that divides GLOBAL_BATCH. Each sample get
 
 from __future__ import annotations
 
+import os
 import sys
 from pathlib import Path
 
@@ -40,7 +41,10 @@ def train(
             loss.backward()
             optimizer.step()
             if dist.get_rank() == 0 and batch.index % 100 == 1:
-                torch.save({"model": model.state_dict(), "loader": loader.state_dict()}, checkpoint.with_suffix(".new"))
+                with checkpoint.with_suffix(".new").open("wb") as file:
+                    torch.save({"model": model.state_dict(), "loader": loader.state_dict()}, file)
+                    file.flush()
+                    os.fsync(file.fileno())
                 checkpoint.with_suffix(".new").replace(checkpoint)
                 print(f"epoch {epoch}, batch {batch.index}: loss {loss.item():.3f}")
 

@@ -193,10 +193,7 @@ func rank(ctx context.Context, dir, kill string) error {
 			if err != nil {
 				return err
 			}
-			if err := os.WriteFile(saved+".new", text, 0o666); err != nil {
-				return err
-			}
-			if err := os.Rename(saved+".new", saved); err != nil {
+			if err := replaceFile(saved, text); err != nil {
 				return err
 			}
 		}
@@ -241,4 +238,17 @@ func visited(dir string) (steps map[string][]int, again int, err error) {
 		}
 	}
 	return steps, again, nil
+}
+
+// replaceFile writes a file so that a kill or a power cut leaves either its old contents or the new ones.
+func replaceFile(name string, contents []byte) error {
+	file, err := os.Create(name + ".new")
+	if err != nil {
+		return err
+	}
+	_, err = file.Write(contents)
+	if err := errors.Join(err, file.Sync(), file.Close()); err != nil {
+		return err
+	}
+	return os.Rename(file.Name(), name)
 }

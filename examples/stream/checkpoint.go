@@ -27,11 +27,15 @@ func save(j job, cursor sampler.Cursor) error {
 	if err != nil {
 		return err
 	}
-	file := cursorFile(dir, j.Rank)
-	if err := os.WriteFile(file+".new", text, 0o666); err != nil {
+	file, err := os.Create(cursorFile(dir, j.Rank) + ".new")
+	if err != nil {
 		return err
 	}
-	return os.Rename(file+".new", file)
+	_, err = file.Write(text)
+	if err := errors.Join(err, file.Sync(), file.Close()); err != nil { // without Sync, a power cut could leave an empty file
+		return err
+	}
+	return os.Rename(file.Name(), cursorFile(dir, j.Rank))
 }
 
 // load returns the position of the newest complete checkpoint, or the zero Cursor.

@@ -158,3 +158,8 @@ func TestWriteRejectsInvalidArguments(t *testing.T) {
 		t.Errorf("writing over the source: %v", err)
 	}
 }
+
+func exists(path string) bool {
+	_, err := os.Stat(path)
+	return err == nil
+}

@@ -7,6 +7,7 @@ import (
 	"os"
 	"strconv"
 
+	"github.com/shardfeed/shardfeed/internal/base/fault"
 	"github.com/shardfeed/shardfeed/internal/files/job"
 	"github.com/shardfeed/shardfeed/internal/files/slashpath"
 	"github.com/shardfeed/shardfeed/pipeline/internal/filesum"
@@ -96,7 +97,9 @@ func (c *conversion) loadIdentity(ctx context.Context) (stored identity, checksu
 	dir := target.Name()
 	if !upload.IsURL(dir) {
 		// dir is the working directory of the unfinished job. Earlier versions stored their plan there as receiptName.
-		if exists(slashpath.Join(dir, receiptName)) {
+		if _, err := os.Stat(slashpath.Join(dir, receiptName)); fault.IsStorageFailure(err) {
+			return stored, "", err
+		} else if err == nil {
 			return stored, "", fmt.Errorf("directory %s contains an unfinished conversion from an earlier version of "+
 				"shardfeed; finish the conversion with that version, or remove the directory and run all parts again", dir)
 		}
@@ -144,9 +147,4 @@ func (id identity) fingerprint() job.Fingerprint {
 		Plan:   map[string]string{"the list of options": id.Options, "the setting that preserves Arrow types": strconv.FormatBool(id.Typed)},
 		Checks: map[string]string{"one of the source files": id.Files, "the data, the shard size or the number of parts": id.Layout},
 	}
-}
-
-func exists(path string) bool {
-	_, err := os.Stat(path)
-	return err == nil
 }

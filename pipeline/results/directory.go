@@ -52,7 +52,7 @@ func lockDirectory(name string, warn func(string)) (*directory, error) {
 	if err := disk.CheckOutput(name); err != nil {
 		return nil, err
 	}
-	if err := os.MkdirAll(name, 0o777); err != nil {
+	if err := atomicdir.MkdirAll(name); err != nil {
 		return nil, atomicdir.Unwritable(name, err)
 	}
 	unlock, err := atomicdir.Reserve(name)
@@ -99,7 +99,9 @@ func checkNotTruncated(path string, committedSize int64) (size int64, err error)
 		return 0, err
 	}
 	if size < committedSize {
-		size = max(size, uncachedSize(path))
+		if size, err = uncachedSize(path); err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return 0, err
+		}
 	}
 	if size < committedSize {
 		return 0, fmt.Errorf("%s is missing or truncated: it has %d bytes, but %s expects %d; "+
@@ -108,16 +110,15 @@ func checkNotTruncated(path string, committedSize int64) (size int64, err error)
 	return size, nil
 }
 
-// uncachedSize returns the size of the file at path, or 0 after an error. A network file system may answer os.Stat from
-// its cache, but asks the server when a file is opened.
-func uncachedSize(path string) int64 {
+// uncachedSize returns the size of the file at path. A network file system may answer os.Stat from its cache, but asks
+// the server when a file is opened.
+func uncachedSize(path string) (int64, error) {
 	file, err := os.Open(path)
 	if err != nil {
-		return 0
+		return 0, err
 	}
 	defer file.Close()
-	size, _ := file.Seek(0, io.SeekEnd)
-	return size
+	return file.Seek(0, io.SeekEnd)
 }
 
 // checkForConflicts returns an error if the job could overwrite a file that it did not write.
@@ -269,7 +270,7 @@ func (d *directory) saveCheckpoint() error {
 		return err
 	}
 	d.committed, d.committedAt = d.written, time.Now()
-	return atomicdir.SyncDir(d.name)
+	return nil
 }
 
 func (d *directory) closeFiles() (err error) {

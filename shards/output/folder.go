@@ -9,6 +9,7 @@ import (
 	"os"
 	"strconv"
 
+	"github.com/shardfeed/shardfeed/internal/base/fault"
 	"github.com/shardfeed/shardfeed/internal/files/atomicdir"
 	"github.com/shardfeed/shardfeed/internal/files/disk"
 	"github.com/shardfeed/shardfeed/internal/files/slashpath"
@@ -103,17 +104,8 @@ func (f *folder) readReceipt() ([]byte, error) {
 }
 
 func (f *folder) Check(context.Context) (finished bool, err error) {
-	if info, err := os.Lstat(f.Out); err == nil {
-		entries, err := os.ReadDir(f.Out)
-		if errors.Is(err, fs.ErrPermission) {
-			return false, err
-		}
-		if receipt, _ := f.readReceipt(); receipt != nil {
-			return true, nil
-		}
-		if !info.IsDir() || len(entries) > 0 {
-			return false, Occupied(f.Out)
-		}
+	if finished, err := f.checkExisting(); finished || err != nil {
+		return finished, err
 	}
 	first := f.Out // the outermost directory that the job must create
 	for !exists(slashpath.Dir(first)) && slashpath.Dir(first) != first {
@@ -125,6 +117,28 @@ func (f *folder) Check(context.Context) (finished bool, err error) {
 	}
 	_ = trial.Remove() // on failure, the next job removes it
 	return false, atomicdir.Check(first)
+}
+
+// checkExisting reports whether the output path contains a finished output. It returns an error if the path contains
+// anything else, apart from an empty directory.
+func (f *folder) checkExisting() (finished bool, err error) {
+	info, err := os.Lstat(f.Out)
+	if fault.IsAbsent(err) {
+		return false, nil
+	} else if err != nil {
+		return false, atomicdir.Unwritable(f.Out, err)
+	}
+	entries, err := os.ReadDir(f.Out)
+	if fault.IsStorageFailure(err) {
+		return false, err
+	}
+	if receipt, err := f.readReceipt(); receipt != nil || fault.IsStorageFailure(err) {
+		return err == nil, err
+	}
+	if !info.IsDir() || len(entries) > 0 {
+		return false, Occupied(f.Out)
+	}
+	return false, nil
 }
 
 func (f *folder) Status(context.Context) (Status, error) {
@@ -157,7 +171,7 @@ func (f *folder) Status(context.Context) (Status, error) {
 // loadPartRecord returns the progress record of part. It reuses the record cached by Status if the part is done and
 // its file is unchanged.
 func (f *folder) loadPartRecord(part int) (record, error) {
-	file, _ := os.Stat(f.partFile(part)) // readRecord reports the error
+	file, _ := os.Stat(f.partFile(part)) // after an error, the record is read again
 	if old := f.cachedRecords[part]; old.Done && os.SameFile(old.file, file) && old.file.ModTime().Equal(file.ModTime()) {
 		return old, nil
 	}
@@ -167,13 +181,16 @@ func (f *folder) loadPartRecord(part int) (record, error) {
 }
 
 func (f *folder) Announce(context.Context) error {
-	if err := os.MkdirAll(f.dir, 0o777); err != nil {
+	if err := atomicdir.MkdirAll(f.dir); err != nil {
 		return err
 	}
-	if name := slashpath.Join(f.dir, planName); !exists(name) {
-		if err := atomicdir.WriteFile(name, f.Plan, atomicdir.FileOptions{KeepOld: true}); err != nil {
-			return err
-		}
+	name := slashpath.Join(f.dir, planName)
+	_, err := os.Lstat(name)
+	if errors.Is(err, fs.ErrNotExist) {
+		err = atomicdir.WriteFile(name, f.Plan, atomicdir.FileOptions{KeepOld: true})
+	}
+	if err != nil {
+		return err
 	}
 	return f.checkPlan()
 }
@@ -216,7 +233,7 @@ func (f *folder) Discard(context.Context) error {
 // and gives up if wait returns an error.
 func (f *folder) lock(part int, wait func(why error) error) error {
 	for {
-		err := os.MkdirAll(f.partDir(part), 0o777)
+		err := atomicdir.MkdirAll(f.partDir(part))
 		if err == nil {
 			err = atomicdir.Lock(f.partDir(part))
 		}
@@ -267,6 +284,7 @@ func listNumberedEntries(dir string) (numbers []int, err error) {
 	return numbers, err
 }
 
+// exists reports whether a file may exist. After an error it returns true, so that the caller keeps or accesses the file.
 func exists(name string) bool {
 	_, err := os.Lstat(name)
 	return !errors.Is(err, fs.ErrNotExist)

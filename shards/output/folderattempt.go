@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"os"
 
+	"github.com/shardfeed/shardfeed/internal/base/fault"
 	"github.com/shardfeed/shardfeed/internal/files/atomicdir"
 	"github.com/shardfeed/shardfeed/internal/files/disk"
 	"github.com/shardfeed/shardfeed/internal/files/slashpath"
@@ -68,7 +69,7 @@ func (a *folderAttempt) writePart(write func(Part) error) (err error) {
 	if err != nil {
 		return err
 	}
-	if err := os.MkdirAll(dir, 0o777); err != nil {
+	if err := atomicdir.MkdirAll(dir); err != nil {
 		return err
 	}
 	part, err := a.resume()
@@ -138,7 +139,9 @@ func (a *folderAttempt) checkSameJob(r record) error {
 			return err
 		}
 	}
-	if finished, _, _ := a.checkFinished(); finished && r.text == nil { // the previous lock holder finished the output
+	if finished, _, err := a.checkFinished(); err != nil {
+		return err
+	} else if finished && r.text == nil { // the previous lock holder finished the output
 		return Occupied(a.Out)
 	}
 	replaces := a.Parts == 1 && r.Parts == 1 && !a.Resume
@@ -152,7 +155,10 @@ func (a *folderAttempt) checkSameJob(r record) error {
 	}
 	numbers, err := listNumberedEntries(a.dir)
 	for _, i := range numbers {
-		other, _ := readRecord(a.partFile(i)) // completedParts reports unreadable records later
+		other, err := readRecord(a.partFile(i))
+		if fault.IsStorageFailure(err) { // completedParts reports corrupt records later
+			return err
+		}
 		if i == a.Part || other.text == nil {
 			continue
 		}
@@ -178,8 +184,8 @@ func (a *folderAttempt) Save(note json.RawMessage) error {
 }
 
 func (a *folderAttempt) Done(note json.RawMessage) error {
-	if a.done {
-		return nil
+	if a.done { // the attempt that wrote the record may have stopped before it synced it
+		return atomicdir.SyncDir(a.partDir(a.Part))
 	}
 	a.done = true
 	return a.writeRecord(a.partFile(a.Part), record{Parts: a.Parts, Done: true, Segments: a.numSegments}, a.Plan, note)
@@ -222,9 +228,11 @@ func (a *folderAttempt) completedParts() ([]Part, error) {
 
 func (a *folderAttempt) Rewrite(part, segment int, write func(from, to string) error) error {
 	from, to := a.joinInputs[part][segment].dir, slashpath.Join(a.segmentDir(part, segment), fittedName)
-	err := write(from, to)
-	if err != nil && !exists(to) { // if to exists, another attempt has written it
-		return err
+	if err := write(from, to); err != nil {
+		// Continue only if another attempt has certainly written the table.
+		if _, statErr := os.Lstat(to); statErr != nil || errors.Is(err, atomicdir.ErrNotSynced) {
+			return err
+		}
 	}
 	a.joinInputs[part][segment].dir = to
 	_ = os.RemoveAll(from) // only to free disk space
@@ -253,6 +261,12 @@ func (a *folderAttempt) join(receipt []byte) error {
 }
 
 func (a *folderAttempt) Clean() error {
+	if !exists(a.dir) {
+		return nil
+	}
+	if err := atomicdir.SyncDir(slashpath.Dir(a.Out)); err != nil {
+		return err
+	}
 	_ = disk.RemoveAll(a.dir) // an attempt that is still adding files removes them itself
 	return nil
 }

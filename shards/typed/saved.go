@@ -14,6 +14,7 @@ import (
 	"path/filepath"
 
 	"github.com/shardfeed/shardfeed/internal/encoding/stablejson"
+	"github.com/shardfeed/shardfeed/internal/files/atomicdir"
 	"github.com/shardfeed/shardfeed/internal/files/disk"
 	"github.com/shardfeed/shardfeed/internal/files/slashpath"
 	"github.com/shardfeed/shardfeed/internal/value/coltype"
@@ -46,7 +47,7 @@ func Save(table string, w *Writer, note json.RawMessage) (err error) {
 	var rows mapped.Unfinished
 	dir := slashpath.Dir(table)
 	if w == nil {
-		err = os.MkdirAll(dir, 0o777)
+		err = atomicdir.MkdirAll(dir)
 	} else {
 		rows, err = w.shards.Unfinished()
 	}

@@ -32,6 +32,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/shardfeed/shardfeed/internal/base/fault"
 	"github.com/shardfeed/shardfeed/trainer"
 )
 
@@ -104,7 +105,7 @@ func Load(dir, name string, state any) (Checkpoint, error) {
 // ReadFile returns the tensors of a safetensors file, such as pretrained weights. Pass them to
 // trainer.Load.
 func ReadFile(name string) ([]trainer.Tensor, error) {
-	if info, err := os.Stat(name); err == nil && info.IsDir() {
+	if info, err := os.Stat(name); err == nil && info.IsDir() { // readModel reports other errors
 		return nil, fmt.Errorf("checkpoint: %s is a directory; "+
 			"specify a safetensors file, or use checkpoint.Load to read a checkpoint directory", name)
 	}
@@ -139,7 +140,8 @@ func Steps(dir string) ([]int, error) {
 }
 
 // listValid returns the parsed state.json of each checkpoint in dir, skipping corrupt checkpoints. It validates the
-// header and size of each tensor file, but does not read the tensor data.
+// header and size of each tensor file, but does not read the tensor data. A checkpoint that cannot be read may be
+// valid, so that is an error.
 func listValid(dir string) (states []stateFile, err error) {
 	steps, err := listSteps(dir)
 	for _, step := range steps {
@@ -150,6 +152,8 @@ func listValid(dir string) (states []stateFile, err error) {
 		}
 		if err == nil {
 			states = append(states, file)
+		} else if fault.IsStorageFailure(err) {
+			return nil, err
 		}
 	}
 	return states, err
@@ -189,7 +193,7 @@ func isStepName(name string) bool {
 // path that Save uses while replacing a checkpoint.
 func checkpointPath(dir string, step int) string {
 	path := filepath.Join(dir, stepName(step))
-	if _, err := os.Stat(path); errors.Is(err, fs.ErrNotExist) {
+	if _, err := os.Stat(path); errors.Is(err, fs.ErrNotExist) { // reading the checkpoint reports other errors
 		return filepath.Join(dir, replacedPrefix+stepName(step))
 	}
 	return path
@@ -264,7 +268,13 @@ func readPointerFile(path string) (step int, err error) {
 // corruptionError returns the error to report when the named checkpoint is corrupt: the text of err, followed by a
 // list of the valid checkpoints in dir. It does not wrap err, so the result never matches fs.ErrNotExist.
 func corruptionError(dir, name string, err error) error {
-	all, _ := listValid(dir)
+	if fault.IsStorageFailure(err) { // nothing is known to be corrupt
+		return err
+	}
+	all, listErr := listValid(dir)
+	if listErr != nil {
+		return fmt.Errorf("%v; the other checkpoints cannot be checked either: %v", err, listErr)
+	}
 	if len(all) == 0 {
 		return fmt.Errorf("%v; directory %s contains no valid checkpoint to fall back to; use a different directory", err, dir)
 	}
@@ -342,7 +352,7 @@ func peek(dir, name string, state any) (c Checkpoint, path string, err error) {
 
 // hasStateFile reports whether dir contains a state.json file.
 func hasStateFile(dir string) bool {
-	_, err := os.Stat(filepath.Join(dir, stateFileName))
+	_, err := os.Stat(filepath.Join(dir, stateFileName)) // the answer only explains an error
 	return err == nil
 }
 

@@ -538,7 +538,7 @@ func TestSaveOrdersSyncsAndRenames(t *testing.T) {
 		{newCheckpointWithMetric(2, 0.5), 1, fill + `rename c/N, sync c` + latest + best + `, rename c/.tmp-step-1, remove c/.tmp-step-1`},
 		{newCheckpointWithMetric(3, 0.4), 1, fill + `rename c/N, sync c` + latest},
 		{newCheckpointWithMetric(4, 0.6), 1, fill + `rename c/N, sync c` + latest + best + `, rename c/.tmp-step-2, rename c/.tmp-step-3, remove c/.tmp-step-2, remove c/.tmp-step-3`},
-		{newCheckpoint(4), 1, fill + `rename c/.replaced-N, rename c/N, sync c` + latest + `, remove c/best, remove c/.replaced-N`},
+		{newCheckpoint(4), 1, fill + `rename c/.replaced-N, rename c/N, sync c` + latest + `, remove c/best, sync c, remove c/.replaced-N`},
 	} {
 		trace = nil
 		if err := s.save(dir, c.Checkpoint, c.keep); err != nil {

@@ -258,6 +258,8 @@ func (s saver) publish(dir string, step int, tensors []trainer.Tensor, state []b
 		if err := s.renameDir(path, filepath.Join(dir, replacedPrefix+name)); err != nil {
 			return err
 		}
+	} else if !errors.Is(err, fs.ErrNotExist) {
+		return err
 	}
 	if err := s.renameDir(tempPath, path); err != nil {
 		return err
@@ -275,7 +277,9 @@ func prepareDestination(dir, path string) error {
 		return err
 	}
 	errNotCheckpoint := fmt.Errorf("%s already exists and is not a checkpoint; move it or use a different directory", path)
-	if info, err := os.Lstat(path); err == nil && !info.IsDir() {
+	if info, err := os.Lstat(path); fault.IsStorageFailure(err) {
+		return err
+	} else if err == nil && !info.IsDir() {
 		return errNotCheckpoint
 	}
 	entries, err := os.ReadDir(path)
@@ -291,7 +295,9 @@ func prepareDestination(dir, path string) error {
 	// Invalid JSON indicates a corrupt checkpoint, which may be replaced. Valid JSON without a format version was
 	// written by another program.
 	text, err := readFileLimited(filepath.Join(path, stateFileName), 1<<28)
-	if err != nil {
+	if fault.IsStorageFailure(err) {
+		return err
+	} else if err != nil {
 		return errNotCheckpoint
 	}
 	if !json.Valid(text) {
@@ -341,7 +347,7 @@ func (s saver) markBest(dir string, step int) error {
 	case err != nil:
 		return err // the file is unreadable or was not written by Save
 	case step == noStep:
-		return s.do("remove", path, func() error { return disk.Remove(path) })
+		return cmp.Or(s.do("remove", path, func() error { return disk.Remove(path) }), s.syncDir(dir))
 	case current == step:
 		return nil
 	}
@@ -375,6 +381,9 @@ func (s saver) removeLeftovers(dir string) error {
 			if _, err := os.Stat(originalPath); errors.Is(err, fs.ErrNotExist) {
 				errs = append(errs, s.renameDir(path, originalPath))
 				continue
+			} else if err != nil { // path may be the only copy
+				errs = append(errs, err)
+				continue
 			}
 		} else if !isTempName(e.Name()) {
 			continue // not created by Save
@@ -402,23 +411,32 @@ var checkpointLayout = owned.Match(regexp.QuoteMeta(modelFileName) + "|" + regex
 // discard removes a temporary file, or a checkpoint directory that was renamed for deletion. Any files that other
 // programs added to the checkpoint are moved back to their original paths.
 func discard(path string) error {
-	if info, err := os.Lstat(path); err != nil || !info.IsDir() {
+	if info, err := os.Lstat(path); err != nil {
+		return err
+	} else if !info.IsDir() {
 		return disk.Remove(path)
 	}
 	c := checkpointLayout.List(path)
+	if c.Err != nil {
+		return c.Err
+	}
 	if err := disk.RetryWhileInUse(c.Remove); err != nil || !c.Foreign {
 		return err
 	}
 	dir, name := filepath.Split(path)
 	if step, ok := parseStepName(strings.TrimPrefix(strings.TrimPrefix(name, tempPrefix), replacedPrefix)); ok {
 		originalPath := checkpointPath(dir, step)
-		if _, err := os.Stat(originalPath); err != nil {
+		if _, err := os.Stat(originalPath); fault.IsStorageFailure(err) {
+			return err
+		} else if err != nil {
 			originalPath = filepath.Join(dir, stepName(step))
 		}
 		entries, err := os.ReadDir(path)
 		err = errors.Join(err, os.MkdirAll(originalPath, 0o777))
 		for _, e := range entries {
-			if _, statErr := os.Lstat(filepath.Join(originalPath, e.Name())); statErr != nil {
+			if _, statErr := os.Lstat(filepath.Join(originalPath, e.Name())); fault.IsStorageFailure(statErr) {
+				return statErr
+			} else if statErr != nil {
 				err = errors.Join(err, disk.Rename(filepath.Join(path, e.Name()), filepath.Join(originalPath, e.Name())))
 			}
 		}

@@ -130,6 +130,10 @@ type Run struct {
 	// as a shorter mixture or DropLast.
 	OnStep  func(Step) error
 	OnEpoch func(Epoch) error
+
+	// BeforeSave, if not nil, is called on every rank before each checkpoint is saved. Use it to sync files that must
+	// not be older than the checkpoint after a power cut, such as a log of the steps. An error ends the run.
+	BeforeSave func() error
 }
 
 // Step describes a finished step.

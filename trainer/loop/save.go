@@ -87,7 +87,12 @@ func (t *training) save(ctx context.Context) error {
 	if !t.saveSettings.On {
 		return nil
 	}
-	if err := t.ddp.Compare(ctx); err != nil {
+	if t.BeforeSave != nil {
+		if err := t.BeforeSave(); err != nil {
+			return err
+		}
+	}
+	if err := t.ddp.Compare(ctx); err != nil { // this also waits for the other ranks' BeforeSave
 		return err
 	}
 	at, err := t.gatherCursor(ctx)

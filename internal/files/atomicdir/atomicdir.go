@@ -36,7 +36,7 @@ func New(target string) (*Dir, error) {
 	if parent == "" {
 		parent = "."
 	}
-	if err := os.MkdirAll(parent, 0o777); err != nil {
+	if err := MkdirAll(parent); err != nil {
 		return nil, err
 	}
 	prefix := "." + base + ".tmp-"
@@ -51,7 +51,11 @@ func New(target string) (*Dir, error) {
 		}
 		// Another process may remove the directory before it is locked.
 		d.lock, err = lock(d.Name, os.O_CREATE)
-		if err == nil && isFileAt(d.lock, d.lock.Name()) {
+		isLocked := false
+		if err == nil {
+			isLocked, err = isFileAt(d.lock, d.lock.Name())
+		}
+		if isLocked {
 			return d, nil
 		}
 		if err != nil && !errors.Is(err, ErrBusy) && !errors.Is(err, fs.ErrNotExist) {
@@ -114,16 +118,29 @@ func (d *Dir) Rename(target string) error {
 	if err := d.sync(d.Name); err != nil {
 		return err
 	}
-	if old, err := os.Lstat(target); err == nil && old.IsDir() {
-		os.Remove(target) // succeeds only if it is empty
-	}
-	if _, err := os.Lstat(target); err == nil {
-		return fmt.Errorf("%s already exists: %w", target, fs.ErrExist)
+	if err := removeIfEmptyDir(target); err != nil {
+		return err
 	}
 	if err := d.move(target); err != nil {
 		return err
 	}
 	return errors.Join(d.sync(filepath.Dir(target)), d.unlock())
+}
+
+// removeIfEmptyDir makes room for a directory at target. It returns fs.ErrExist if anything but an empty directory is there.
+func removeIfEmptyDir(target string) error {
+	old, err := os.Lstat(target)
+	if err == nil && old.IsDir() {
+		os.Remove(target) // succeeds only if it is empty
+		_, err = os.Lstat(target)
+	}
+	if err == nil {
+		return fmt.Errorf("%s already exists: %w", target, fs.ErrExist)
+	}
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	return err
 }
 
 func (d *Dir) move(target string) error {

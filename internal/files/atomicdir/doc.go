@@ -2,7 +2,8 @@
 //
 // To create data/train, a writer fills a hidden sibling directory, such as data/.train.tmp-5d0c7e1a, and then renames
 // it. The rename is atomic, so a reader finds all files or none. If two writers race, the second gets fs.ErrExist.
-// [WriteFile] replaces a single file in the same way.
+// [WriteFile] replaces a single file in the same way, and [MkdirAll] creates the directories above either. What
+// these calls have reported as done survives a power cut.
 //
 // A killed writer leaves its hidden directory behind, and the next [New] removes it. To make abandoned directories
 // recognizable, each writer holds a flock on a .lock file in its directory. The kernel releases the lock however the

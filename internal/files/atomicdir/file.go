@@ -24,8 +24,16 @@ type FileOptions struct {
 	KeepOld  bool        // do not replace an existing file; ignored if hard links are unsupported
 }
 
-// WriteFile creates or replaces a file atomically. Readers see the old content or the new one.
+// WriteFile creates or replaces a file atomically. Readers see the old content or the new one. Unless opts.Volatile is
+// set, the new content survives a power cut once WriteFile has returned nil.
 func WriteFile(name string, content []byte, opts FileOptions) error {
+	if err := replaceFile(name, content, opts); err != nil || opts.Volatile {
+		return err
+	}
+	return SyncDir(filepath.Dir(name))
+}
+
+func replaceFile(name string, content []byte, opts FileOptions) error {
 	temp := filepath.Join(cmp.Or(opts.TempDir, filepath.Dir(name)), fmt.Sprintf(".new-%x", rand.Uint64()))
 	f, err := os.OpenFile(temp, os.O_WRONLY|os.O_CREATE|os.O_EXCL, cmp.Or(opts.Perm, 0o666))
 	if err != nil {

@@ -10,8 +10,10 @@ import (
 	"path/filepath"
 	"strings"
 	"sync"
+	"syscall"
 	"time"
 
+	"github.com/shardfeed/shardfeed/internal/base/fault"
 	"github.com/shardfeed/shardfeed/internal/files/filelock"
 )
 
@@ -59,8 +61,8 @@ func TryLock(dir string) error {
 }
 
 func tryLock(path string) error {
-	if findHeldLock(path) != nil {
-		return nil
+	if held, err := findHeldLock(path); held != nil || err != nil {
+		return err
 	}
 	f, err := acquire(path)
 	if err != nil {
@@ -77,13 +79,16 @@ func tryLock(path string) error {
 }
 
 // Unlock releases this process's lock on dir, if it holds one.
-func Unlock(dir string) error { return release(findHeldLock(filepath.Join(dir, lockName))) }
+func Unlock(dir string) error {
+	f, err := findHeldLock(filepath.Join(dir, lockName))
+	return errors.Join(err, release(f))
+}
 
 // RemoveLocked removes a directory that this process has locked, provided that it contains only the lock file. The
 // lock is released last, so that no other process can acquire it during the removal.
 func RemoveLocked(dir string) error {
-	f := findHeldLock(filepath.Join(dir, lockName)) // nil if the file system has no locks
-	return errors.Join(filelock.Unlink(filepath.Join(dir, lockName)), os.Remove(dir), release(f))
+	f, err := findHeldLock(filepath.Join(dir, lockName)) // nil if the file system has no locks
+	return errors.Join(err, filelock.Unlink(filepath.Join(dir, lockName)), os.Remove(dir), release(f))
 }
 
 // release removes f from locks.files and closes it, which releases its lock. It does nothing if f is not in
@@ -100,11 +105,13 @@ func release(f *os.File) error {
 }
 
 // findHeldLock returns the open lock file for path if this process holds that lock, and nil otherwise.
-func findHeldLock(path string) *os.File {
+func findHeldLock(path string) (*os.File, error) {
 	// The file is looked up again after the search, since a new file may get the inode of a removed one.
 	pathInfo, err := os.Lstat(path)
-	if err != nil {
-		return nil
+	if fault.IsStorageFailure(err) {
+		return nil, Unwritable(filepath.Dir(path), err)
+	} else if err != nil {
+		return nil, nil
 	}
 	var found *os.File
 	locks.Lock()
@@ -114,30 +121,36 @@ func findHeldLock(path string) *os.File {
 		}
 	}
 	locks.Unlock()
-	if found == nil || !isFileAt(found, path) {
-		return nil
+	if found == nil {
+		return nil, nil
 	}
-	return found
+	if isCurrent, err := isFileAt(found, path); !isCurrent {
+		return nil, err
+	}
+	return found, nil
 }
 
 // isFileAt reports whether path still refers to the open file f, which may have been removed or replaced.
-func isFileAt(f *os.File, path string) bool {
+func isFileAt(f *os.File, path string) (bool, error) {
+	var info fs.FileInfo
 	pathInfo, err := os.Lstat(path)
-	if err != nil {
-		return false
+	if err == nil {
+		info, err = f.Stat()
 	}
-	info, err := f.Stat()
-	return err == nil && os.SameFile(info, pathInfo)
+	if isRemoved := fault.Is(err, syscall.ESTALE); fault.IsStorageFailure(err) && !isRemoved {
+		return false, err
+	}
+	return err == nil && os.SameFile(info, pathInfo), nil
 }
 
 // acquire opens and locks the lock file at path, and records this process's ID and host name in it.
 func acquire(path string) (*os.File, error) {
-	if info, err := os.Lstat(path); err == nil && !info.Mode().IsRegular() {
+	if info, err := os.Lstat(path); err == nil && !info.Mode().IsRegular() { // opening the file reports other errors
 		return nil, fmt.Errorf("lock file %s is not a regular file; remove it", path)
 	}
 	f, err := filelock.Open(path, os.O_RDWR|os.O_CREATE)
 	if errors.Is(err, fs.ErrPermission) {
-		if foreign, oerr := filelock.Open(path, os.O_RDONLY); oerr == nil {
+		if foreign, oerr := filelock.Open(path, os.O_RDONLY); oerr == nil { // if this fails too, err is reported
 			defer foreign.Close()
 			return nil, removeForeignLock(foreign, path)
 		}
@@ -189,13 +202,14 @@ func lockOpenFile(f *os.File, path string) error {
 	switch {
 	case errors.Is(err, ErrBusy):
 		text := make([]byte, 200)
-		n, _ := f.ReadAt(text, 0)
+		n, _ := f.ReadAt(text, 0) // the text only adds the holder to the message
 		holder := cmp.Or(strings.TrimSpace(string(text[:n])), "unknown")
 		return fmt.Errorf("directory %s is in use: %w (%q); wait for that process to exit, or use a different directory", dir, ErrBusy, holder)
 	case err != nil:
 		return fmt.Errorf("%s is on a file system that does not support locking: %w", dir, err)
-	case !isFileAt(f, path):
-		return errReplaced
+	}
+	if isCurrent, err := isFileAt(f, path); !isCurrent {
+		return cmp.Or(err, errReplaced)
 	}
 	return nil
 }

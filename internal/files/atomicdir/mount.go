@@ -122,12 +122,13 @@ func Move(from, to string) error {
 }
 
 func moveFiles(from, to string) error {
-	var files []string
+	var files, dirs []string
 	err := fs.WalkDir(os.DirFS(from), ".", func(name string, entry fs.DirEntry, err error) error {
 		if err != nil {
 			return err
 		}
 		if entry.IsDir() {
+			dirs = append(dirs, filepath.Join(to, name))
 			return os.MkdirAll(filepath.Join(to, name), 0o777)
 		}
 		files = append(files, name)
@@ -139,6 +140,11 @@ func moveFiles(from, to string) error {
 	slices.SortStableFunc(files, func(a, b string) int { return cmp.Compare(moveOrder(a), moveOrder(b)) })
 	for _, name := range files {
 		if err := rename(filepath.Join(from, name), filepath.Join(to, name)); err != nil {
+			return err
+		}
+	}
+	for _, dir := range dirs {
+		if err := SyncDir(dir); err != nil {
 			return err
 		}
 	}

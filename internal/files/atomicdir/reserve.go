@@ -21,6 +21,10 @@ func Reserve(dir string) (release func() error, err error) {
 	if err != nil {
 		return nil, err
 	}
+	heldBefore, err := findHeldLock(filepath.Join(dir, lockName))
+	if err != nil {
+		return nil, err
+	}
 	same := func(other os.FileInfo) bool { return os.SameFile(info, other) }
 	locks.Lock()
 	if slices.ContainsFunc(reservedDirs, same) {
@@ -29,9 +33,8 @@ func Reserve(dir string) (release func() error, err error) {
 	}
 	reservedDirs = append(reservedDirs, info)
 	locks.Unlock()
-	wasLocked := findHeldLock(filepath.Join(dir, lockName)) != nil
 	return sync.OnceValue(func() (err error) {
-		if !wasLocked {
+		if heldBefore == nil {
 			err = Unlock(dir)
 		}
 		locks.Lock()

@@ -1,19 +1,77 @@
 package atomicdir
 
 import (
+	"errors"
+	"io/fs"
 	"os"
+	"path/filepath"
 	"runtime"
+	"syscall"
+
+	"github.com/shardfeed/shardfeed/internal/base/fault"
 )
 
-// SyncDir writes the directory's entries to disk. It does nothing on Windows, which has no documented call for that.
+// ErrNotSynced matches the errors of [SyncDir]. The change that was to be synced is visible, but a power cut may undo it,
+// so finding it afterwards is no reason to ignore the error.
+var ErrNotSynced = errors.New("the directory was not synced")
+
+// syncError makes an error match ErrNotSynced, without changing its message.
+type syncError struct{ error }
+
+func (e syncError) Unwrap() []error { return []error{e.error, ErrNotSynced} }
+
+// SyncDir writes the directory's entries to disk. It does nothing on a file system that cannot sync a directory, or on
+// Windows, which has no documented call for that.
 func SyncDir(name string) error {
 	if runtime.GOOS == "windows" {
 		return nil
 	}
 	d, err := os.Open(name)
-	if err != nil {
+	if err == nil {
+		defer d.Close()
+		err = d.Sync()
+	}
+	switch {
+	case err == nil, errors.Is(err, errors.ErrUnsupported), fault.Is(err, syscall.EINVAL):
+		return nil
+	case errors.Is(err, fs.ErrNotExist): // another process has removed the directory
 		return err
 	}
-	defer d.Close()
-	return d.Sync()
+	return syncError{err}
+}
+
+// MkdirAll is like os.MkdirAll, but the new directories survive a power cut.
+func MkdirAll(dir string) error {
+	dir = filepath.Clean(dir)
+	parent := filepath.Dir(dir)
+	switch info, err := os.Stat(dir); {
+	case err == nil && info.IsDir():
+		return nil
+	case fault.IsStorageFailure(err):
+		return &fs.PathError{Op: "mkdir", Path: dir, Err: errors.Unwrap(err)}
+	case parent == dir:
+		return err
+	}
+	if err := MkdirAll(parent); err != nil {
+		return err
+	}
+	if err := os.MkdirAll(dir, 0o777); err != nil {
+		return err
+	}
+	err := SyncDir(parent)
+	if err == nil || errors.Is(err, fs.ErrPermission) && isWriteOnly(parent) {
+		return nil
+	}
+	os.Remove(dir) // or the next call would take it for durable; this fails if another process uses it already
+	return err
+}
+
+// isWriteOnly reports whether dir, in which this process has created an entry, cannot be opened. Nobody can sync such a
+// directory without more permissions.
+func isWriteOnly(dir string) bool {
+	d, err := os.Open(dir) // the caller has an error already
+	if err == nil {
+		d.Close()
+	}
+	return errors.Is(err, fs.ErrPermission)
 }

@@ -13,7 +13,7 @@ func ExpandHome(path string) string {
 	if err != nil || !strings.HasPrefix(filepath.ToSlash(path)+"/", "~/") {
 		return path
 	}
-	if _, err := os.Lstat(path); err == nil {
+	if _, err := os.Lstat(path); err == nil { // opening the expanded path reports other errors
 		return path
 	}
 	return home + path[1:]

@@ -51,7 +51,7 @@ func isRemote(dir string, s *unix.Statfs_t) bool {
 	if magic != unix.FUSE_SUPER_MAGIC && magic != unix.V9FS_MAGIC {
 		return slices.Contains(slices.Collect(maps.Values(networkTypes)), magic)
 	}
-	info, err := os.Stat(dir)
+	info, err := os.Stat(dir) // the answer affects only speed
 	return err != nil || readMountTable().isRemote(Device(info), magic)
 }
 

@@ -6,11 +6,14 @@ package job
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"maps"
 	"path/filepath"
 	"slices"
 	"strings"
+
+	"github.com/shardfeed/shardfeed/internal/files/atomicdir"
 )
 
 // Dir returns the path of the hidden working directory next to the output path out. Its name ends in extension, such
@@ -29,7 +32,8 @@ type Steps struct {
 	Work func() error
 	// Join assembles the output if all processes have finished their shares, and reports whether they have.
 	Join func() (bool, error)
-	// Clean removes the hidden files, once the output is complete.
+	// Clean removes the hidden files, once the output is complete. It must first sync the output's name, because the
+	// process that has created the output may not have done so yet.
 	Clean func() error
 }
 
@@ -44,6 +48,9 @@ func Run(s Steps) (complete bool, err error) {
 	}
 	if !complete && err == nil {
 		complete, err = s.Join()
+	}
+	if errors.Is(err, atomicdir.ErrNotSynced) { // the output may look complete, but is not safe
+		return false, err
 	}
 	if !complete || err != nil {
 		// A faster process may have made the output, and removed the files that this one was using.

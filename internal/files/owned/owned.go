@@ -3,6 +3,7 @@
 package owned
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -34,15 +35,16 @@ type Contents struct {
 	Files   []string // paths with forward slashes
 	Bytes   int64    // total size of Files
 	Foreign bool     // whether the directory contains other files, or could not be read
+	Err     error    // the first error that has left the list incomplete
 
 	dirs []string // matching directories, parents before children
 }
 
 // List returns the contents of dir, which need not exist.
 func (l Layout) List(dir string) (c Contents) {
-	_ = filepath.WalkDir(dir, func(path string, e fs.DirEntry, err error) error {
+	_ = filepath.WalkDir(dir, func(path string, e fs.DirEntry, err error) error { // the callback records errors
 		if err != nil {
-			c.Foreign = c.Foreign || !errors.Is(err, fs.ErrNotExist)
+			c.recordError(err)
 			return nil
 		}
 		path = filepath.ToSlash(path)
@@ -53,6 +55,8 @@ func (l Layout) List(dir string) (c Contents) {
 		case e.Type().IsRegular() && l.paths().MatchString(rel):
 			if info, err := e.Info(); err == nil {
 				c.Files, c.Bytes = append(c.Files, path), c.Bytes+info.Size()
+			} else {
+				c.recordError(err)
 			}
 		default:
 			c.Foreign = true
@@ -63,6 +67,12 @@ func (l Layout) List(dir string) (c Contents) {
 		return nil
 	})
 	return c
+}
+
+func (c *Contents) recordError(err error) {
+	if !errors.Is(err, fs.ErrNotExist) {
+		c.Foreign, c.Err = true, cmp.Or(c.Err, err)
+	}
 }
 
 // Remove removes the files in order, and then the directories that are empty. On Windows, it removes nothing if one

@@ -27,7 +27,7 @@ func (s *search) warnIfArchiveClassesDiffer(ctx context.Context, d *Found, split
 	if len(training) == 0 {
 		return
 	}
-	classes, err := archiveClasses(ctx, d.Format, d.Files)
+	classes, err := archiveClasses(ctx, d.Format, d.Files) // runSearch reports a storage failure
 	if err != nil || len(classes) == 0 {
 		return // any error is reported later, when the archives are read
 	}

@@ -48,7 +48,7 @@ func (s *search) warnEnergonSplits(ctx context.Context) {
 	for _, dir := range s.energonRoots(archive) {
 		inDir := archive
 		inDir.Name = dir + path.Base(archive.Name)
-		_, err := source.Sibling(ctx, inDir, energonSplits)
+		_, err := source.Sibling(ctx, inDir, energonSplits) // runSearch reports a storage failure
 		if err == nil {
 			const text = "%s: shardfeed does not read the splits that Megatron Energon lists in %s, " +
 				"so validation and test shards may be read together with the training shards; " +

@@ -78,11 +78,7 @@ type Lost struct {
 
 // Find returns the files of the dataset at the path name, for the config and split selected by opts.
 func Find(ctx context.Context, name string, opts Options) (*Found, error) {
-	s, err := startSearch(ctx, name, opts)
-	if err != nil {
-		return nil, err
-	}
-	all, err := s.find(ctx, false)
+	s, all, err := runSearch(ctx, name, opts, false)
 	if err != nil {
 		return nil, err
 	}
@@ -95,11 +91,29 @@ func Find(ctx context.Context, name string, opts Options) (*Found, error) {
 // FindAll is like Find, but returns one result per config, covering all splits, unless opts selects a config or
 // split. Each file appears in at most one result.
 func FindAll(ctx context.Context, name string, opts Options) ([]*Found, error) {
-	s, err := startSearch(ctx, name, opts)
-	if err != nil {
-		return nil, err
+	_, all, err := runSearch(ctx, name, opts, true)
+	return all, err
+}
+
+// runSearch implements Find and FindAll. It reports a storage failure that the search has otherwise passed over.
+func runSearch(ctx context.Context, name string, opts Options, allConfigs bool) (s *search, all []*Found, err error) {
+	var failures failureLog
+	watched := failures.watch(ctx)
+	if s, err = startSearch(watched, name, opts); err == nil {
+		all, err = s.find(watched, allConfigs)
 	}
-	return s.find(ctx, true)
+	switch failure := failures.firstUnreported(s, err); {
+	case failure != nil && err != nil: // the failure may be the true cause
+		return nil, nil, fmt.Errorf("%w (this may be due to an earlier error: %w)", err, failure)
+	case failure != nil:
+		s.warnAndRecord(ctx, uncheckedWarning(s.path, failure))
+	}
+	for _, d := range all {
+		if d.Index == nil {
+			d.Warnings = s.warnings
+		}
+	}
+	return s, all, err
 }
 
 func (s *search) find(ctx context.Context, allConfigs bool) (all []*Found, err error) {
@@ -149,9 +163,6 @@ func (s *search) find(ctx context.Context, allConfigs bool) (all []*Found, err e
 		}
 	}
 	s.reportUnread(ctx, all)
-	for _, d := range all {
-		d.Warnings = s.warnings
-	}
 	return all, nil
 }
 

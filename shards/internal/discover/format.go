@@ -63,7 +63,7 @@ func warnRawTextFile(ctx context.Context, f source.File) {
 
 // looksLikeText reports whether a file begins with printable UTF-8.
 func looksLikeText(ctx context.Context, f source.File) bool {
-	head, err := format.Head(ctx, f)
+	head, err := format.Head(ctx, f) // runSearch reports a storage failure
 	if err != nil || len(head) == 0 {
 		return false
 	}

@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -83,11 +84,11 @@ var arrowShardSuffix = lazy.Regexp(`(-\d+-of-\d+)?\.arrow$`)
 // listHuggingFaceCache returns the Arrow shards in a cache directory of Hugging Face's load_dataset, or nil if dir is
 // not one.
 func listHuggingFaceCache(dir string) (names []string, err error) {
-	if _, err := os.Stat(slashpath.Join(dir, "dataset_info.json")); err != nil {
-		return nil, nil
+	if hasInfo, err := exists(slashpath.Join(dir, "dataset_info.json")); !hasInfo {
+		return nil, err
 	}
-	if _, err := os.Stat(slashpath.Join(dir, manifest.Name)); err == nil {
-		return nil, nil
+	if hasManifest, err := exists(slashpath.Join(dir, manifest.Name)); hasManifest || err != nil {
+		return nil, err
 	}
 	all, err := os.ReadDir(dir)
 	if err != nil {
@@ -111,6 +112,15 @@ func listHuggingFaceCache(dir string) (names []string, err error) {
 	return names, nil
 }
 
+// exists reports whether a local file exists.
+func exists(name string) (bool, error) {
+	_, err := os.Stat(name)
+	if fault.IsStorageFailure(err) {
+		return false, fmt.Errorf("shards: %w", err)
+	}
+	return err == nil, nil
+}
+
 // readJSONMembers reads a JSON object from file and calls member for each key. It does nothing if the file does not
 // exist.
 func readJSONMembers(file string, member func(in *jsonstream.Reader, name string) error) error {
@@ -130,7 +140,10 @@ func readJSONMembers(file string, member func(in *jsonstream.Reader, name string
 	}
 	defer f.Close()
 	text := bufio.NewReader(f)
-	head, _ := text.Peek(text.Size()) // a later Read reports any error
+	head, err := text.Peek(text.Size())
+	if err != nil && err != io.EOF {
+		return fmt.Errorf("shards: %w", err)
+	}
 	if err := source.CheckContent(head); err != nil {
 		return fmt.Errorf("shards: %s: %w", file, err)
 	}

@@ -32,7 +32,7 @@ func (s *search) tryOpenIndex(ctx context.Context) (*Found, error) {
 		return nil, nil
 	}
 	head, err := format.Head(ctx, f)
-	if err != nil && source.IsRemote(f.Name) { // for a local file, format detection reports the error
+	if err != nil && (source.IsRemote(f.Name) || fault.IsTransient(err)) { // format detection reports other errors
 		return nil, err
 	} else if index.HasHeader(head) || path.Ext(f.Name) == ".index" && len(head) < 16 {
 		x, err := index.Read(ctx, f)
@@ -82,6 +82,7 @@ func excludeIndexFiles(ctx context.Context, files []source.File) []source.File {
 
 // WouldReadAsData reports whether a new index written to file would be mistaken for one of the dataset's data files.
 func (d *Found) WouldReadAsData(file string) bool {
+	// After an error, the file counts as new, which is the stricter case.
 	if _, err := os.Stat(file); err == nil || strings.Contains(filepath.Base(file), "index") {
 		return false
 	}

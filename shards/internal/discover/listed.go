@@ -9,6 +9,7 @@ import (
 	"strings"
 	"sync"
 
+	"github.com/shardfeed/shardfeed/internal/base/fault"
 	"github.com/shardfeed/shardfeed/internal/base/parallel"
 	"github.com/shardfeed/shardfeed/internal/files/inflight"
 	"github.com/shardfeed/shardfeed/internal/files/slashpath"
@@ -94,6 +95,9 @@ func readManifests(ctx context.Context, files []source.File, allowMissing bool) 
 func readManifest(ctx context.Context, f source.File, shards []string, allowMissing bool) (*manifest.Manifest, error) {
 	if !source.IsRemote(f.Name) {
 		index, err := manifest.Read(slashpath.Dir(f.Name))
+		if fault.IsStorageFailure(err) {
+			return nil, fmt.Errorf("shards: %w", err)
+		}
 		if err != nil || len(index.Missing(shards)) == len(index.Shards) {
 			return nil, nil
 		}

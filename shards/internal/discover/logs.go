@@ -20,6 +20,7 @@ type lakehouseTable struct {
 	dir         string // the table's root; empty or ending in a slash
 	kind        *tableFormat
 	log         []source.File
+	logErr      error  // why the log could not be listed, or nil
 	isListed    bool   // whether the listing of the dataset's path contains the log
 	workDir     string // set if dir is absolute although the dataset's path is relative to this directory
 	data        []source.File
@@ -101,6 +102,10 @@ func (s *search) checkTransactionLogs(ctx context.Context, d *Found) error {
 	for _, t := range s.tables {
 		t.data = filesWithPrefix(resolveNames(t.workDir, files), t.dir)
 		if t.data == nil || t.kind.onlyParquet && !d.Format.TableLogs {
+			continue
+		}
+		if t.logErr != nil {
+			s.warnAndRecord(ctx, uncheckedWarning(s.path, t.logErr))
 			continue
 		}
 		listed, readAs := filesWithPrefix(s.files, t.dir), "files"

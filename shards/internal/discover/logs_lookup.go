@@ -2,6 +2,8 @@ package discover
 
 import (
 	"context"
+	"errors"
+	"io/fs"
 	"iter"
 	"os"
 	"path"
@@ -101,9 +103,9 @@ func (k *tableFormat) lookUp(ctx context.Context, files []source.File, base stri
 				continue
 			}
 			isSearched[root] = true
-			log, _ := source.List(ctx, root+k.logDir) // most directories have no log
-			if k.recognizes(log) {
-				tables = append(tables, &lakehouseTable{dir: root, kind: k, log: log})
+			log, err := source.List(ctx, root+k.logDir) // most directories have no log
+			if k.recognizes(log) || k.isForbiddenLog(name, err) {
+				tables = append(tables, &lakehouseTable{dir: root, kind: k, log: log, logErr: err})
 				files = files[len(filesWithPrefix(files, root)):]
 				break
 			}
@@ -111,6 +113,14 @@ func (k *tableFormat) lookUp(ctx context.Context, files []source.File, base stri
 		}
 	}
 	return tables
+}
+
+// isForbiddenLog reports whether err shows that a local log of format k exists, but may not be read. A directory with a
+// common name such as metadata counts only if the name of the data file fits the format too.
+func (k *tableFormat) isForbiddenLog(dataName string, err error) bool {
+	failed, ok := errors.AsType[*fs.PathError](err)
+	exists := ok && failed.Op != "stat"
+	return exists && errors.Is(err, fs.ErrPermission) && (k.isLog == nil || k.dataName().MatchString(dataName))
 }
 
 // mayHaveWritten reports whether the named file in dir could be a data file of format k. A lookup in object storage

@@ -225,7 +225,7 @@ func (t *repeatedTree) hasSameContents(ctx context.Context) bool {
 		if err != nil { // the error is reported when the file is read later
 			return false
 		}
-		if copy, err := readMiddle(ctx, *pair.copy); err != nil || !bytes.Equal(original, copy) {
+		if copy, err := readMiddle(ctx, *pair.copy); err != nil || !bytes.Equal(original, copy) { // runSearch reports a storage failure
 			return false
 		}
 	}

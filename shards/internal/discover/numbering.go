@@ -445,7 +445,7 @@ func checkLegacyIndexNumbering(ctx context.Context, x *index.Index) []string {
 		var isMissing bool
 		return func(name string) bool {
 			check.Do(func() {
-				_, err := source.List(ctx, name)
+				_, err := source.List(ctx, name) // runSearch reports a storage failure
 				isMissing = errors.Is(err, fs.ErrNotExist)
 			})
 			return isMissing

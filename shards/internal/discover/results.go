@@ -51,7 +51,7 @@ func (s *search) warnUnfinishedJobs(ctx context.Context) {
 			continue
 		}
 		isChecked[dir] = true
-		if _, err := source.Sibling(ctx, f, resultdir.Marker); err == nil {
+		if _, err := source.Sibling(ctx, f, resultdir.Marker); err == nil { // runSearch reports a storage failure
 			s.warnAndRecord(ctx, fmt.Sprintf("%s: the job that writes these results is unfinished, as the file %s indicates, so rows may be "+
 				"missing; wait for the job, or run it again", cmp.Or(strings.TrimSuffix(dir, "/"), "."), resultdir.Marker))
 		}

@@ -69,7 +69,10 @@ func (f *File) openWithKnownSize(ctx context.Context) (io.ReadCloser, error) {
 func (f *File) decompress(s *sequentialReader, verify bool) error {
 	in := bufio.NewReader(s.Reader)
 	s.Reader = in
-	head, _ := in.Peek(4) // Read returns the error again
+	head, err := in.Peek(4)
+	if err != nil && !errors.Is(err, io.EOF) {
+		return f.Err(ExplainEOF(err))
+	}
 	decompress := detectDecompressor(head)
 	if decompress == nil {
 		return nil
@@ -97,13 +100,13 @@ func (f *File) decompress(s *sequentialReader, verify bool) error {
 // HasTruncatedCompression reports whether the file is compressed, and is cut off before trialBytes bytes can be
 // decompressed.
 func (f *File) HasTruncatedCompression(ctx context.Context) bool {
-	raw, err := source.OpenSequential(source.WithPeeking(ctx), f.File)
+	raw, err := source.OpenSequential(source.WithPeeking(ctx), f.File) // the answer only explains an error
 	if err != nil {
 		return false
 	}
 	defer raw.Close()
 	in := bufio.NewReader(raw)
-	head, _ := in.Peek(4) // Read returns the error again
+	head, _ := in.Peek(4) // likewise
 	decompress := detectDecompressor(head)
 	if decompress == nil {
 		return false

@@ -12,7 +12,10 @@ import (
 // endings to \n. It detects both from the first size bytes.
 func UTF8Reader(in io.Reader, size int) io.Reader {
 	text := bufio.NewReaderSize(in, size)
-	head, _ := text.Peek(size) // Read returns the error
+	head, err := text.Peek(size)
+	if err != nil && err != io.EOF { // Peek consumes the error, and the head may be too short to detect the encoding
+		return io.MultiReader(UTF8Reader(bytes.NewReader(head), size), failedReader{err})
+	}
 	if IsUTF16(head) {
 		return UTF8Reader(unicode.UTF16(unicode.LittleEndian, unicode.UseBOM).NewDecoder().Reader(text), size)
 	}
@@ -42,3 +45,8 @@ func (l crToLFReader) Read(p []byte) (int, error) {
 
 // ByteOrderMark is the UTF-8 byte order mark, which may appear at the start of a text file.
 var ByteOrderMark = []byte("\xef\xbb\xbf")
+
+// failedReader returns an error from every Read.
+type failedReader struct{ err error }
+
+func (r failedReader) Read([]byte) (int, error) { return 0, r.err }

@@ -93,10 +93,12 @@ var ErrNotIndex = errors.New("not an index file")
 func ReadFile(name string) (*Index, error) {
 	f, err := disk.Open(name)
 	if err != nil {
-		return nil, ErrNotIndex
+		return nil, err
 	}
 	defer f.Close()
-	if head, _ := io.ReadAll(io.NewSectionReader(f, 0, 256)); !HasHeader(head) {
+	if head, err := io.ReadAll(io.NewSectionReader(f, 0, 256)); err != nil {
+		return nil, err
+	} else if !HasHeader(head) {
 		return nil, ErrNotIndex
 	}
 	info, err := f.Stat()

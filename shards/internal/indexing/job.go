@@ -7,9 +7,11 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
+	"reflect"
 	"slices"
 	"strings"
 
+	"github.com/shardfeed/shardfeed/internal/base/fault"
 	"github.com/shardfeed/shardfeed/internal/encoding/stabletext"
 	"github.com/shardfeed/shardfeed/internal/files/atomicdir"
 	"github.com/shardfeed/shardfeed/internal/files/cachedir"
@@ -112,10 +114,20 @@ func (j *Job) Run(ctx context.Context) (complete bool, err error) {
 	})
 }
 
+// alwaysDescribedOptions lists the fields of format.Options that are part of inputsKey even if they are unset.
+var alwaysDescribedOptions = strings.Fields(`Tokens TokenType Documents EndOfText Marker Types CSV Field Orient Refs Classes EveryIndex
+	FileNames ImageNames Required Wanted`)
+
 // describeOptions returns the text that represents the options in inputsKey. Indexes store that key, so an option
 // that earlier releases lack must be omitted unless it is set.
 func (j *Job) describeOptions() string {
-	formatOptions := strings.Replace(stabletext.Sprintf("%#v", j.Options.Format), `{Format:"", `, "{", 1)
+	var fields []string
+	for field, value := range reflect.ValueOf(j.Options.Format).Fields() {
+		if slices.Contains(alwaysDescribedOptions, field.Name) || !value.IsZero() {
+			fields = append(fields, stabletext.Sprintf("%s:%#v", field.Name, value))
+		}
+	}
+	formatOptions := "format.Options{" + strings.Join(fields, ", ") + "}"
 	if revision := csv.NullsRevision(j.Options.Format.CSV); revision > 0 {
 		formatOptions += fmt.Sprint(" nulls ", revision)
 	}
@@ -131,7 +143,7 @@ func (j *Job) localFiles() (names []string) {
 	return names
 }
 
-func (j *Job) createWorkDir() error { return os.MkdirAll(j.workDir(), 0o777) }
+func (j *Job) createWorkDir() error { return atomicdir.MkdirAll(j.workDir()) }
 
 // isFinished reports whether a multi-part job has already written the index. It is always false for a single-part
 // job, which rebuilds the index on every run.
@@ -197,7 +209,7 @@ func (j *Job) build(ctx context.Context, part, parts int) (*index.Index, error) 
 	if err := j.removeStaleLogs(otherLogs...); err != nil {
 		return nil, err
 	}
-	if err := os.WriteFile(j.workFile(j.Part, ".stamp"), []byte(j.listing+" "+j.stamp), 0o666); err != nil {
+	if err := atomicdir.WriteFile(j.workFile(j.Part, ".stamp"), []byte(j.listing+" "+j.stamp), atomicdir.FileOptions{}); err != nil {
 		return nil, err
 	}
 	notes, err := scanlog.Open(j.workFile(j.Part, ".notes"), otherLogs...)
@@ -217,7 +229,10 @@ func (j *Job) build(ctx context.Context, part, parts int) (*index.Index, error) 
 // modification time. The keys in a log cannot detect that kind of change.
 func (j *Job) removeStaleLogs(names ...string) error {
 	for _, name := range names {
-		text, _ := disk.ReadFile(strings.TrimSuffix(name, ".notes") + ".stamp") // earlier releases wrote no stamp file
+		text, err := disk.ReadFile(strings.TrimSuffix(name, ".notes") + ".stamp")
+		if fault.IsStorageFailure(err) { // it may be absent, because earlier releases wrote no stamp file
+			return err
+		}
 		listing, stamp, _ := strings.Cut(string(text), " ")
 		if listing != j.listing || stamp == j.stamp {
 			continue
@@ -277,6 +292,9 @@ func (j folderStorage) isUpToDate(ctx context.Context) (bool, error) {
 	}
 	if info.Mode().IsRegular() {
 		content, err := index.ReadFile(j.Out)
+		if fault.IsStorageFailure(err) {
+			return false, err
+		}
 		if !errors.Is(err, index.ErrNotIndex) {
 			return err == nil && content.InputsKey == j.inputsKey, context.Cause(ctx)
 		}
@@ -285,7 +303,7 @@ func (j folderStorage) isUpToDate(ctx context.Context) (bool, error) {
 }
 
 func (j folderStorage) publish(context.Context) error {
-	return atomicdir.WriteFile(j.workFile(j.Part, ".done"), []byte(j.inputsKey), atomicdir.FileOptions{Volatile: true})
+	return atomicdir.WriteFile(j.workFile(j.Part, ".done"), []byte(j.inputsKey), atomicdir.FileOptions{})
 }
 
 func (j folderStorage) listPublished(context.Context) (map[string]bool, error) {
@@ -293,6 +311,8 @@ func (j folderStorage) listPublished(context.Context) (map[string]bool, error) {
 	for part := range j.Parts {
 		if made, err := disk.ReadFile(j.workFile(part, ".done")); err == nil {
 			shares[j.logName(part, string(made))] = true
+		} else if !errors.Is(err, fs.ErrNotExist) {
+			return nil, err
 		}
 	}
 	return shares, nil
@@ -301,10 +321,15 @@ func (j folderStorage) listPublished(context.Context) (map[string]bool, error) {
 func (j folderStorage) fetch(context.Context) error { return nil }
 
 func (j folderStorage) write(_ context.Context, content []byte) error {
-	if err := atomicdir.WriteFile(j.Out, content, atomicdir.FileOptions{TempDir: j.workDir()}); err != nil {
-		return err
-	}
-	return atomicdir.SyncDir(slashpath.Dir(j.Out))
+	return atomicdir.WriteFile(j.Out, content, atomicdir.FileOptions{TempDir: j.workDir()})
 }
 
-func (j folderStorage) clean(context.Context) error { return workLayout.List(j.workDir()).Remove() }
+func (j folderStorage) clean(context.Context) error {
+	logs := workLayout.List(j.workDir())
+	if len(logs.Files) > 0 {
+		if err := atomicdir.SyncDir(slashpath.Dir(j.Out)); err != nil {
+			return err
+		}
+	}
+	return logs.Remove()
+}

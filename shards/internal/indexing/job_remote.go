@@ -11,6 +11,7 @@ import (
 	"path"
 	"strings"
 
+	"github.com/shardfeed/shardfeed/internal/base/fault"
 	"github.com/shardfeed/shardfeed/internal/base/lazy"
 	"github.com/shardfeed/shardfeed/internal/base/parallel"
 	"github.com/shardfeed/shardfeed/internal/files/atomicdir"
@@ -97,7 +98,7 @@ func (j objectStorage) isUpToDate(ctx context.Context) (bool, error) {
 }
 
 // matchesInputs reports whether the index file f was built from this job's files and options. It returns false if f
-// is nil.
+// is nil or unreadable, so that the index is written again.
 func (j objectStorage) matchesInputs(ctx context.Context, f *source.File) bool {
 	if f == nil {
 		return false
@@ -107,7 +108,10 @@ func (j objectStorage) matchesInputs(ctx context.Context, f *source.File) bool {
 }
 
 func (j objectStorage) publish(ctx context.Context) error {
-	notes, _ := os.ReadFile(j.workFile(j.Part, ".notes")) // an empty share has no log, and join scans anything that is missing
+	notes, err := os.ReadFile(j.workFile(j.Part, ".notes"))
+	if fault.IsStorageFailure(err) { // an empty share has no log
+		return err
+	}
 	content := append([]byte(j.listing+" "+j.stamp+"\n"), notes...)
 	if err := source.Create(ctx, j.logURL(j.Part), newSectionReader(content)); err != nil && !errors.Is(err, fs.ErrExist) {
 		return err

@@ -99,7 +99,7 @@ func (c *rowCopy) load(ctx context.Context, entry cachedir.Rows) error {
 // checkShards returns an error if any shard file has changed since the table was opened.
 func (c *rowCopy) checkShards() error {
 	for _, s := range c.table.shards {
-		if now, err := disk.StatVersion(s.Name); err != nil || now != s.Version() {
+		if now, err := disk.StatVersion(s.Name); err != nil || now != s.Version() { // in doubt, the copy is not used
 			return s.WrapError(mmap.ErrChanged)
 		}
 	}

@@ -82,7 +82,7 @@ func Create(dir string, cfg WriterConfig) (*Writer, error) {
 		return nil, fmt.Errorf("shards: RowsPerShard (%d) and RowsPerBatch (%d) must not be negative",
 			cfg.RowsPerShard, cfg.RowsPerBatch)
 	}
-	if info, err := os.Lstat(dir); err == nil && info.Mode()&fs.ModeSymlink != 0 {
+	if info, err := os.Lstat(dir); err == nil && info.Mode()&fs.ModeSymlink != 0 { // ReadDir reports other errors
 		return nil, fmt.Errorf("shards: %w: %s is a symbolic link; choose a different output path", fs.ErrExist, dir)
 	} else if err == nil && !info.IsDir() {
 		return nil, fmt.Errorf("shards: %w: %s is not a directory; choose a different output path", fs.ErrExist, dir)

@@ -174,7 +174,7 @@ func (s *Stream) isLost(ctx context.Context, u *Unit, missing source.File) bool 
 		return false
 	}
 	witnesses, err := s.filesByNumber(ctx, numbers)
-	return err == nil && source.ConfirmLost(ctx, missing, witnesses) == nil
+	return err == nil && source.ConfirmLost(ctx, missing, witnesses) == nil // in doubt, the caller reports its error
 }
 
 var errUnlisted = errors.New("the file is not in the dataset's file list")

@@ -21,7 +21,7 @@ func HasUnknownTime(ctx context.Context, name string) bool {
 		return false
 	}
 	requests := inflight.FromContext(ctx)
-	info, err := requests.Stat(ctx, name)
+	info, err := requests.Stat(ctx, name) // reading the file reports the error
 	return err == nil && isPlaceholderTime(ctx, name, requests.Mount(info), info.ModTime())
 }
 
@@ -40,6 +40,6 @@ func isPlaceholderTime(ctx context.Context, name string, mount storage.Mount, mo
 	if target, err := filepath.EvalSymlinks(name); err == nil { // name may be a link from another file system into the mount
 		name = target
 	}
-	folder, err := inflight.FromContext(ctx).Stat(ctx, slashpath.Dir(name))
+	folder, err := inflight.FromContext(ctx).Stat(ctx, slashpath.Dir(name)) // reading the file reports a failure of the mount
 	return err == nil && modified.Equal(folder.ModTime())
 }

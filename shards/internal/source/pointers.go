@@ -80,7 +80,9 @@ func readIfPointerSized(r io.ReaderAt, f File) ([]byte, error) {
 		return nil, nil
 	}
 	content := make([]byte, f.Size)
-	if n, _ := r.ReadAt(content, 0); n < len(content) { // the caller's later reads will report any error
+	if n, err := r.ReadAt(content, 0); fault.IsStorageFailure(err) {
+		return nil, err
+	} else if n < len(content) { // the caller's later reads report that the file has changed
 		return nil, nil
 	}
 	if err := CheckContent(content); err != nil {
@@ -95,7 +97,7 @@ const annexLinkTag = "annex link"
 // annexLink reports whether name, whose target does not exist, is a symbolic link into git-annex's object store. If
 // so, it returns a File that behaves like a pointer: it is listed, but cannot be opened.
 func annexLink(name string) (File, bool) {
-	target, err := os.Readlink(name)
+	target, err := os.Readlink(name) // the caller then reports a broken link
 	if err != nil || !strings.Contains(filepath.ToSlash(target), "/annex/objects/") {
 		return File{}, false
 	}

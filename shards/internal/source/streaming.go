@@ -34,9 +34,9 @@ func mayCache(ctx context.Context) bool {
 
 type failuresKey struct{}
 
-// WatchFailures returns a context in which readers call onFailure when the storage fails to deliver the listed
-// version of a file. This identifies I/O errors even if a decoder reports them as corrupt data. onFailure may be
-// called concurrently.
+// WatchFailures returns a context in which onFailure is called when the storage fails to list files, or to deliver
+// the listed version of a file. This identifies I/O errors even if the caller ignores them, or a decoder reports them
+// as corrupt data. onFailure may be called concurrently.
 func WatchFailures(ctx context.Context, onFailure func(error)) context.Context {
 	return context.WithValue(ctx, failuresKey{}, onFailure)
 }

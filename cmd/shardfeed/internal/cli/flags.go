@@ -9,6 +9,7 @@ import (
 
 	"github.com/spf13/pflag"
 
+	"github.com/shardfeed/shardfeed/internal/files/atomicdir"
 	"github.com/shardfeed/shardfeed/internal/files/disk"
 )
 
@@ -63,7 +64,7 @@ func (v checkedValue) Set(value string) error {
 // MakeOutputDir creates dir if necessary and checks that it is writable. Commands call it to fail early, before
 // starting a long operation.
 func MakeOutputDir(dir string) error {
-	if err := os.MkdirAll(dir, 0o777); err != nil {
+	if err := atomicdir.MkdirAll(dir); err != nil {
 		return err
 	}
 	f, err := os.CreateTemp(dir, ".shardfeed-*")

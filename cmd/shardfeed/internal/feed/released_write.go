@@ -10,6 +10,8 @@ import (
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/feed/rows"
+	"github.com/shardfeed/shardfeed/internal/base/fault"
+	"github.com/shardfeed/shardfeed/internal/remote/redact"
 	"github.com/shardfeed/shardfeed/shards"
 )
 
@@ -73,16 +75,17 @@ func (r Request) inspectFlatColumns(ctx context.Context, columns []string) (unit
 		}
 		return finest, flat
 	}
-	if info, err := os.Stat(r.Path); err == nil && info.Mode().Type()&^fs.ModeDir != 0 {
+	if info, err := os.Stat(r.Path); err == nil && info.Mode().Type()&^fs.ModeDir != 0 { // opening the path reports other errors
 		return nil, nil
 	}
-	opts := r.Options
+	opts, subject := r.Options, "the time units and field types of "+redact.Path(r.Path)
 	opts.Context, opts.Columns, opts.Whole, opts.Nulls = ctx, columns, false, true
 	opts.Matrices, opts.Fill, opts.FillText, opts.Pad, opts.Types, opts.Categories = nil, nil, nil, nil, nil, nil
 	opts.Alloc, opts.Unread, opts.Progress, opts.Skipped, opts.Warn = nil, nil, nil, nil, func(string) {}
 	opts.MaxLength, opts.Checksums = 0, false
 	stream, err := shards.OpenStream(r.Path, opts) // reads only the first few rows
 	if err != nil {
+		fault.WarnIfUnchecked(r.Options.Warn, subject, err)
 		return nil, nil
 	}
 	defer stream.Close()
@@ -97,11 +100,14 @@ func (r Request) inspectFlatColumns(ctx context.Context, columns []string) (unit
 	}
 	table, err := shards.Open(r.Path, opts) // later files may have finer units
 	if err != nil {
+		fault.WarnIfUnchecked(r.Options.Warn, subject, err)
 		return units, flat
 	}
 	defer table.Close()
-	if all, err := table.TimeUnits(); err == nil {
-		return all, flat
+	all, err := table.TimeUnits()
+	if err != nil {
+		fault.WarnIfUnchecked(r.Options.Warn, subject, err)
+		return units, flat
 	}
-	return units, flat
+	return all, flat
 }

@@ -65,7 +65,7 @@ func (f *Flags) Splits(path string, err error) []string {
 	}
 	// The error for a DatasetDict saved by Hugging Face datasets is not a SplitError.
 	var dict struct{ Splits []string }
-	text, err := os.ReadFile(filepath.Join(path, "dataset_dict.json"))
+	text, err := os.ReadFile(filepath.Join(path, "dataset_dict.json")) // without the names, the caller reports its own error
 	if err != nil || json.Unmarshal(text, &dict) != nil {
 		return nil
 	}

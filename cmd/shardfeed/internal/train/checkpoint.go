@@ -7,6 +7,7 @@ import (
 	"os"
 	"strconv"
 
+	"github.com/shardfeed/shardfeed/internal/base/fault"
 	"github.com/shardfeed/shardfeed/internal/remote/redact"
 	"github.com/shardfeed/shardfeed/trainer/checkpoint"
 	"github.com/shardfeed/shardfeed/trainer/loop"
@@ -42,21 +43,23 @@ const currentDataVersion = 3
 var legacyTestDirs = []string{"test", "validation", "val", "valid", "dev"}
 
 // readDataVersion returns the version of the dataset loading behavior recorded in the latest checkpoint in dir, or
-// currentDataVersion if there is no readable checkpoint.
-func readDataVersion(dir string) int {
+// currentDataVersion if there is no valid checkpoint.
+func readDataVersion(dir string) (int, error) {
 	if dir == "" {
-		return currentDataVersion
+		return currentDataVersion, nil
 	}
 	var saved map[string]any
-	_, err := checkpoint.Peek(dir, checkpoint.Latest, &saved) // findStart reports errors
+	_, err := checkpoint.Peek(dir, checkpoint.Latest, &saved) // findStart reports a corrupt checkpoint
 	options, _ := saved["options"].(map[string]any)
 	switch {
+	case fault.IsStorageFailure(err):
+		return 0, err
 	case err == nil && options[dataVersionOption] == nil:
-		return 1
+		return 1, nil
 	case err == nil && options[dataVersionOption] == "2":
-		return 2
+		return 2, nil
 	}
-	return currentDataVersion
+	return currentDataVersion, nil
 }
 
 // savedOptions returns the options to store in checkpoints. Passwords and signatures are removed from the dataset

@@ -108,6 +108,7 @@ func (o *options) train(ctx context.Context, world rendezvous.World, b device.Ba
 		Options:    o.savedOptions(),
 		Stop:       p.stop,
 		Log:        newLogger(world),
+		BeforeSave: samples.sync,
 		OnStep: func(s loop.Step) error {
 			if s.Index == train.Steps()/2 {
 				o.failpoint("mid-epoch")

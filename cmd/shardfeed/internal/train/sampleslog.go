@@ -30,7 +30,7 @@ var samplesLogPattern = lazy.Regexp(`^rank-\d+\.txt$`)
 // will log those steps again. It processes every log, since an earlier run may have had more ranks. Rank 0 must call
 // it before any rank writes.
 func truncateSamplesLogs(dir string, cursor sampler.Cursor) error {
-	if err := os.MkdirAll(dir, 0o777); err != nil {
+	if err := atomicdir.MkdirAll(dir); err != nil {
 		return fmt.Errorf("--samples-log: %w", err)
 	}
 	if err := atomicdir.Lock(dir); err != nil && !errors.Is(err, errors.ErrUnsupported) {
@@ -111,13 +111,28 @@ func (l *samplesLog) open() (err error) {
 		return nil
 	}
 	l.file, err = os.OpenFile(filepath.Join(l.dir, fmt.Sprintf("rank-%d.txt", l.rank)), os.O_CREATE|os.O_WRONLY|os.O_APPEND, 0o666)
+	if err == nil {
+		err = atomicdir.SyncDir(l.dir)
+	}
 	if err != nil {
 		return fmt.Errorf("--samples-log: %w", err)
 	}
 	return nil
 }
 
-// Close closes the log file. If no steps were logged, it creates the file first.
+// sync writes the logged steps to disk. A resumed run does not repeat the steps before its checkpoint, so their lines
+// must survive a power cut.
+func (l *samplesLog) sync() error {
+	if l.file == nil {
+		return nil
+	}
+	if err := l.file.Sync(); err != nil {
+		return fmt.Errorf("--samples-log: %w", err)
+	}
+	return nil
+}
+
+// Close syncs and closes the log file. If no steps were logged, it creates the file first.
 func (l *samplesLog) Close() error {
 	if l.dir == "" {
 		return nil
@@ -125,5 +140,5 @@ func (l *samplesLog) Close() error {
 	if err := l.open(); err != nil {
 		return err
 	}
-	return l.file.Close()
+	return errors.Join(l.sync(), l.file.Close())
 }

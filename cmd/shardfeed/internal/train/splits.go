@@ -10,10 +10,12 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"syscall"
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/cli"
 	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/input"
+	"github.com/shardfeed/shardfeed/internal/base/fault"
 	"github.com/shardfeed/shardfeed/internal/files/splitname"
 	"github.com/shardfeed/shardfeed/pipeline"
 	"github.com/shardfeed/shardfeed/sampler"
@@ -61,8 +63,14 @@ func (o *options) findSplits(ctx context.Context) (train dataSplit, tests []data
 	chosen := o.input.Split
 	selectsSplit := chosen != "" && chosen != "*"
 	hasSelection := selectsSplit || o.input.Config != ""
-	if dir := filepath.Join(o.data, "train"); exists(dir) && !hasSelection {
-		return dataSplit{dir, chosen}, o.findSiblingTestSplits(ctx, chosen), nil
+	trainDir := filepath.Join(o.data, "train")
+	hasTrainDir, err := exists(trainDir)
+	if err != nil {
+		return train, nil, err
+	}
+	if hasTrainDir && !hasSelection {
+		tests, err = o.findSiblingTestSplits(ctx, chosen)
+		return dataSplit{trainDir, chosen}, tests, err
 	}
 	train = dataSplit{o.data, chosen}
 	if chosen == "*" || chosen == "all" {
@@ -74,7 +82,7 @@ func (o *options) findSplits(ctx context.Context) (train dataSplit, tests []data
 		return train, nil, nil
 	}
 	found, ok := errors.AsType[*shards.SplitError](err)
-	if chosen == "" && (!ok || found.Splits["train"] == "") {
+	if fault.IsStorageFailure(err) || chosen == "" && (!ok || found.Splits["train"] == "") {
 		return train, nil, err
 	}
 	train.split = cmp.Or(chosen, "train")
@@ -100,17 +108,24 @@ func (o *options) tryOpenWithoutSplit(ctx context.Context) error {
 
 // findSiblingTestSplits returns the candidate test splits located next to the "train" directory, in order of
 // preference. split is the value of --split.
-func (o *options) findSiblingTestSplits(ctx context.Context, split string) (tests []dataSplit) {
+func (o *options) findSiblingTestSplits(ctx context.Context, split string) (tests []dataSplit, err error) {
 	if o.dataVersion <= 2 {
 		for i, name := range legacyTestDirs {
 			folder := filepath.Join(o.data, name)
-			if exists(folder) && (i < 2 || o.dataVersion == 2) {
+			isPresent, err := exists(folder)
+			if err != nil {
+				return nil, err
+			}
+			if isPresent && (i < 2 || o.dataVersion == 2) {
 				tests = append(tests, dataSplit{folder, split})
 			}
 		}
-		return tests
+		return tests, nil
 	}
-	entries, _ := os.ReadDir(o.data) // if this fails, opening the train directory will fail too
+	entries, err := os.ReadDir(o.data)
+	if err != nil {
+		return nil, fmt.Errorf("cannot look for a test split: %w; to train without one, pass the directory train itself to --data", err)
+	}
 	for _, name := range testSplits {
 		var folders []string
 		hasPartialMatch := false // whether an entry such as test2017 or test.csv may contain the split
@@ -125,11 +140,18 @@ func (o *options) findSiblingTestSplits(ctx context.Context, split string) (test
 		for _, folder := range folders {
 			tests = append(tests, dataSplit{filepath.Join(o.data, folder), split})
 		}
-		if folders == nil && hasPartialMatch && o.hasSplit(ctx, name) {
+		if folders != nil || !hasPartialMatch {
+			continue
+		}
+		err := o.tryOpenWithoutSplit(ctx)
+		if fault.IsStorageFailure(err) {
+			return nil, err
+		}
+		if found, ok := errors.AsType[*shards.SplitError](err); ok && found.Splits[name] != "" {
 			tests = append(tests, dataSplit{o.data, name})
 		}
 	}
-	return tests
+	return tests, nil
 }
 
 // testDirSortKey returns the key used to sort candidate test directories. Names in legacyTestDirs come first, in the
@@ -140,12 +162,6 @@ func testDirSortKey(name string) int {
 		return len(legacyTestDirs)
 	}
 	return i
-}
-
-// hasSplit reports whether the --data dataset has multiple splits, including one with the given name.
-func (o *options) hasSplit(ctx context.Context, name string) bool {
-	found, ok := errors.AsType[*shards.SplitError](o.tryOpenWithoutSplit(ctx))
-	return ok && found.Splits[name] != ""
 }
 
 // findDatasets locates the training and test datasets and validates their columns.
@@ -184,7 +200,8 @@ func (o *options) findDatasets(ctx context.Context) (s datasetPair, err error) {
 func (o *options) testSkipReason(ctx context.Context, data dataSplit, classes []string) string {
 	table, err := o.input.Open(ctx, data.path, shards.Options{Split: data.split, Nulls: true, Warn: ignoreWarning})
 	if err != nil {
-		isUnreadable := ctx.Err() == nil && exists(data.path)
+		_, statErr := os.Stat(data.path) // if this fails, inspectDataset reports err
+		isUnreadable := ctx.Err() == nil && statErr == nil
 		if isUnreadable && isAmbiguousSplitDir(data.path) {
 			return err.Error()
 		}
@@ -271,7 +288,11 @@ func imageSizeAt(ctx context.Context, table *shards.Table, row int, upright bool
 	return files.Decoder{Upright: upright}.Size(b.Column("image").Data)
 }
 
-func exists(path string) bool {
+// exists reports whether a local file or directory exists.
+func exists(path string) (bool, error) {
 	_, err := os.Stat(path)
-	return err == nil
+	if fault.IsStorageFailure(err) && !fault.Is(err, syscall.ENAMETOOLONG) { // a long URL or pattern is no local path
+		return false, err
+	}
+	return err == nil, nil
 }

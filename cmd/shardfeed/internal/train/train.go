@@ -198,7 +198,9 @@ func (o *options) prepare(ctx context.Context, f *pflag.FlagSet) (err error) {
 			return err
 		}
 	}
-	o.dataVersion = readDataVersion(o.checkpoint)
+	if o.dataVersion, err = readDataVersion(o.checkpoint); err != nil {
+		return err
+	}
 	if o.datasets, err = o.findDatasets(ctx); err != nil {
 		return err
 	}

@@ -128,7 +128,7 @@ func (p *part) run(ctx context.Context, w output.Writer, shouldJoin bool) (compl
 // shouldDiscard reports whether the partial output should be deleted after err, because the write will not be
 // resumed. Truncated input alone is no reason to delete it, because Python may have been killed.
 func (p *part) shouldDiscard(err error) bool {
-	if _, missing := os.Stat(p.abandonPath); missing == nil {
+	if _, missing := os.Stat(p.abandonPath); missing == nil { // in doubt, keep the output
 		return true
 	}
 	begun := p.isIncomplete || p.state.Done

@@ -9,6 +9,8 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+
+	"github.com/shardfeed/shardfeed/internal/files/atomicdir"
 )
 
 // A recoveryLog is an append-only file of the batches in an unfinished shard, used to resume a write. Each record
@@ -24,7 +26,7 @@ const logHeaderSize = 12
 // append writes b to the end of the log. The first call opens the named file, creating it if necessary.
 func (l *recoveryLog) append(name string, b rowBatch) (err error) {
 	if l.file == nil {
-		if err := os.MkdirAll(filepath.Dir(name), 0o777); err != nil {
+		if err := atomicdir.MkdirAll(filepath.Dir(name)); err != nil {
 			return err
 		}
 		l.file, err = os.OpenFile(name, os.O_WRONLY|os.O_CREATE|os.O_APPEND, 0o666)

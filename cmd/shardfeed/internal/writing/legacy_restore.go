@@ -32,7 +32,7 @@ func (p *part) restoreLegacy(ctx context.Context, recorded output.Part) error {
 func (p *part) replayLogs(ctx context.Context) error {
 	for {
 		dir := p.committer.Dir(p.state.Tables)
-		if _, err := os.Lstat(filepath.Join(dir, logName)); os.IsNotExist(err) {
+		if _, err := os.Lstat(filepath.Join(dir, logName)); os.IsNotExist(err) { // rebuildTable reports other errors
 			return p.committer.Truncate(p.state.Tables)
 		}
 		if err := p.rebuildTable(ctx, dir); err != nil {

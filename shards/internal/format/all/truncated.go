@@ -33,7 +33,7 @@ func FindTruncated(ctx context.Context, files []source.File) error {
 		if f.Archive {
 			header = tarHeader
 		}
-		if head, err := format.Head(ctx, file.File); err == nil && len(head) < header {
+		if head, err := format.Head(ctx, file.File); err == nil && len(head) < header { // this only explains an error
 			return fmt.Errorf("%s: the file is too short (%d bytes) for the %s format and is probably truncated; copy it again",
 				file.Name, len(head), f.Name)
 		}

@@ -168,7 +168,9 @@ func (f *tokenFile) forEachDocumentLength(ctx context.Context, visit func(tokens
 		}
 		length := 0
 		for ; at < int64(binary.LittleEndian.Uint64(end[:])); at++ {
-			if _, err := io.ReadFull(sizes, tokens[:4]); err != nil || at == sequences {
+			if _, err := io.ReadFull(sizes, tokens[:4]); fault.IsStorageFailure(err) {
+				return f.index.Err(err)
+			} else if err != nil || at == sequences {
 				return f.index.Err(errors.New("the Megatron index is corrupt: a document ends after the last sequence; " +
 					"regenerate the index"))
 			}

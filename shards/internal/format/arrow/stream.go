@@ -28,8 +28,11 @@ func findMessages(r io.ReaderAt, size int64) (schema []byte, begin, end int64, e
 	if _, err := r.ReadAt(first, 0); err != nil {
 		return nil, 0, 0, err
 	}
-	if _, err := r.ReadAt(last, size-10); size < 10 || err != nil && err != io.EOF {
+	if size < 10 {
 		return nil, 0, 0, io.EOF
+	}
+	if _, err := r.ReadAt(last, size-10); err != nil && err != io.EOF {
+		return nil, 0, 0, err
 	}
 	if string(first[:6]) != magic {
 		if string(last[2:]) != endMarker {

@@ -3,6 +3,7 @@ package csv
 import (
 	"bytes"
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -69,7 +70,7 @@ func rejectPlainText(ctx context.Context, _, files []source.File) []source.File 
 	first := files[:min(len(files), 10)]
 	prose := 0
 	for _, f := range first {
-		head, err := format.Head(ctx, f)
+		head, err := format.Head(ctx, f) // discover.Find reports a storage failure
 		if err != nil || len(head) == 0 {
 			continue
 		}
@@ -182,10 +183,15 @@ func (s *dataset) compareFiles(ctx context.Context, set *format.Set) error {
 	step := 1 + len(set.Files)/32 // a sample of the files is enough
 	err := parallel.For(ctx, (len(set.Files)+step-1)/step, parallel.Requests, func(ctx context.Context, i int) error {
 		t, err := (&file{File: &format.File{File: set.Files[i*step]}, set: s}).open(ctx)
-		if err != nil {
-			return nil // the error is reported when the file is read
+		if fault.IsStorageFailure(err) {
+			return err
+		} else if err != nil {
+			return nil // invalid contents are reported when the file is read
 		}
-		columns, _, _ := t.collectStats(ctx, 1<<15) // errors are reported when the file is read
+		columns, _, err := t.collectStats(ctx, 1<<15)
+		if fault.IsStorageFailure(err) {
+			return errors.Join(err, t.Close())
+		}
 		mutex.Lock()
 		defer mutex.Unlock()
 		if t.names != nil {

@@ -145,7 +145,7 @@ func (p Pattern) Hides(rel string) bool {
 		if !ok {
 			return false
 		}
-		isTableLog := name == "_delta_log" || name == ".hoodie"
+		isTableLog := IsTableLog(name)
 		hasOneUnderscore := strings.HasPrefix(name, "_") && !strings.HasPrefix(name, "__")
 		isHiddenDir := isTableLog || hasOneUnderscore
 		if isHiddenDir && !p.MaySelectUnder(rel[:begin]+name) {
@@ -157,6 +157,9 @@ func (p Pattern) Hides(rel string) bool {
 		begin += len(name) + 1
 	}
 }
+
+// IsTableLog reports whether name is the hidden directory that contains the log of a Delta or Hudi table.
+func IsTableLog(name string) bool { return name == "_delta_log" || name == ".hoodie" }
 
 // IsUncleanElement reports whether name is empty, "." or "..". These elements can occur in object keys, but cannot
 // name a file.

@@ -51,10 +51,17 @@ func classify(err error, timedOut, reachable, hasFallback bool) failureKind {
 
 // Sentinel errors for network failures.
 var (
-	ErrNoResponse  = errors.New("no response from the server")
-	ErrNoHost      = errors.New("no such host")
-	ErrInterrupted = errors.New("the connection was interrupted")
+	ErrNoResponse  error = networkFailure("no response from the server")
+	ErrNoHost      error = networkFailure("no such host")
+	ErrInterrupted error = networkFailure("the connection was interrupted")
 )
+
+type networkFailure string
+
+func (f networkFailure) Error() string { return string(f) }
+
+// IsStorageFailure supports [fault.IsStorageFailure].
+func (networkFailure) IsStorageFailure() bool { return true }
 
 // exhaustedQuotaPattern matches an exhausted quota in a RateLimit header, such as "api";r=0;t=55. It captures the
 // number of seconds until the quota resets.
@@ -114,6 +121,9 @@ func (r *StatusError) Is(target error) bool {
 	}
 	return false
 }
+
+// IsStorageFailure supports [fault.IsStorageFailure].
+func (r *StatusError) IsStorageFailure() bool { return !r.Is(fs.ErrPermission) }
 
 // isRetryable reports whether a request that failed with err may succeed if it is retried.
 func isRetryable(err error) bool {
