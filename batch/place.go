@@ -16,10 +16,48 @@ import (
 //   - The padding rows are no longer at the end of the batch.
 //   - [FromStructs] created b without sample indices, and b has a different number of rows than the
 //     step. With the same number, the rows are assumed to be the step's samples, in order.
+//
+// The padding may be a copy of a real sample of the same step. If user code repeats that sample, Place
+// divides its rows in proportion. So code that repeats rows must keep the padding rows, and treat them
+// like the others: a sample that is real once and padding once, and then occurs twice, counts once.
+//
+// If the samples have changed and Groups has not, Place adjusts Groups, or clears it if the rows are no
+// longer in the order of their groups.
 func (b *Batch) Place(step Step) (ok bool) {
 	b.Epoch = step.Epoch
 	b.Index = step.Index
+	ok = b.placePadding(step)
+	if hasStaleGroups := slices.Equal(b.Groups, step.Groups) && !slices.Equal(b.Samples, step.Samples); hasStaleGroups && b.Groups != nil {
+		b.Groups = regroup(b.Samples, step)
+	}
+	return ok
+}
 
+// regroup returns the bounds of the groups of step that remain in samples, or nil if the groups are no longer in order.
+func regroup(samples []int, step Step) []int {
+	stepRows := match.Rows(samples, step.Samples)
+	if slices.Contains(stepRows, -1) { // the samples were renumbered, so only their number says anything
+		if len(samples) == len(step.Samples) {
+			return step.Groups
+		}
+		return nil
+	}
+	var bounds []int
+	previous := -1
+	for row, stepRow := range stepRows {
+		group, _ := slices.BinarySearch(step.Groups, stepRow+1)
+		if group < previous {
+			return nil
+		}
+		if group > previous {
+			bounds, previous = append(bounds, row), group
+		}
+	}
+	return append(bounds, len(samples))
+}
+
+// placePadding sets b.Padded, and reports whether it could mark the padding.
+func (b *Batch) placePadding(step Step) (ok bool) {
 	// Without sample indices, FromStructs fills Samples with the placeholders 0, 1, 2, ..., and sets Unnumbered.
 	if b.Traits.Unnumbered {
 		switch {
@@ -62,20 +100,43 @@ func isIdentitySequence(samples []int) bool {
 // recountPadding recomputes b.Padded, the number of trailing padding rows, after user code has dropped, repeated or
 // reordered the samples listed in step. It returns false if the padding rows are no longer all at the end.
 func (b *Batch) recountPadding(step Step) (ok bool) {
-	stepRows := match.Rows(b.Samples, step.Samples) // for each of b's rows, its index in step.Samples, or -1
-	if slices.Contains(stepRows, -1) {
-		return true // b has samples from elsewhere, so the step's padding does not apply
+	inStep, realInStep, inBatch := countSamples(step.Samples), countSamples(step.Samples[:step.Rows()]), countSamples(b.Samples)
+	realLeft := make(map[int]int, len(inBatch)) // the first occurrences of a sample are the real ones
+	for sample, n := range inBatch {
+		if inStep[sample] == 0 {
+			return true // b has samples from elsewhere, so the step's padding does not apply
+		}
+		realLeft[sample] = realOccurrences(n, realInStep[sample], inStep[sample])
 	}
-	isReal := func(stepRow int) bool { return stepRow < step.Rows() } // Rows excludes the padding
-	isPadding := func(stepRow int) bool { return !isReal(stepRow) }
 	b.Padded = 0
-	firstPadding := slices.IndexFunc(stepRows, isPadding)
-	if firstPadding < 0 {
-		return true
+	padded := 0
+	for _, sample := range b.Samples {
+		if realLeft[sample]--; realLeft[sample] < 0 {
+			padded++
+		} else if padded > 0 {
+			return false
+		}
 	}
-	if slices.ContainsFunc(stepRows[firstPadding:], isReal) {
-		return false
-	}
-	b.Padded = len(stepRows) - firstPadding
+	b.Padded = padded
 	return true
+}
+
+// realOccurrences returns how many of a sample's rows are real, if user code has turned its rows in a step into after
+// rows. The step had before rows of the sample, of which realBefore were not padding.
+func realOccurrences(after, realBefore, before int) int {
+	switch {
+	case after <= before || realBefore == 0:
+		return min(after, realBefore)
+	case after%before != 0 && after%realBefore == 0: // only the real rows can have been repeated
+		return after
+	}
+	return (after*realBefore + before - 1) / before
+}
+
+func countSamples(samples []int) map[int]int {
+	counts := make(map[int]int, len(samples))
+	for _, sample := range samples {
+		counts[sample]++
+	}
+	return counts
 }

@@ -83,6 +83,8 @@ type Config struct {
 	//   - A source with appended files first finishes its old rows. The new files must sort after the old ones.
 	//     Such a source must have no selection, split or row weights, because its old rows would be renumbered.
 	//   - Only the outermost mixture can change.
+	//   - With a streaming order, a mixture must not change to or from reading only weighted sources (see
+	//     [Dataset.Weighted]), because those don't use the order.
 	//
 	// For a [Stream], you may also change the transform, the packed length or Streaming.Lanes, or replace a
 	// file. Given the cursors of all ranks, the stream continues with the input rows that have not been
@@ -127,6 +129,9 @@ type Config struct {
 	// Transform may drop, repeat and reorder rows. The result keeps the position of b, and the sources and nulls
 	// of its samples. Padding rows must stay at the end; otherwise they are treated as data, with a warning. A
 	// new batch is copied to memory from Options.Alloc, unless batch.New has already allocated it there.
+	//
+	// A Transform that repeats rows must repeat the padding rows too, instead of dropping them. The padding may be a
+	// copy of a real row, whose repeats could otherwise be taken for the padding. See batch.Batch.Place.
 	//
 	// The dataset's own columns are padded before Transform. Options.Pad may also name columns that Transform creates,
 	// such as the tokens of a text. Those are padded afterwards, with Options.PadMultiple, and Options.MaxLength then
@@ -181,10 +186,6 @@ func (c *Config) prepare() error {
 	if c.PrefetchBytes < 0 {
 		return fault.Optionf("pipeline: invalid Config.PrefetchBytes %d: must be a positive number of bytes, "+
 			"or 0 for the default", c.PrefetchBytes)
-	}
-	if c.DropBad && c.SkipBad <= 0 {
-		return fault.Optionf("pipeline: Config.DropBad is set, but Options.SkipBad is %d; "+
-			"set Options.SkipBad to the number of rows that may be dropped", c.SkipBad)
 	}
 	// Build a decoder only to validate the image options.
 	if _, err := c.Images.Decoder(c.Seed); err != nil {

@@ -17,6 +17,9 @@ import (
 
 // Files returns a Dataset with the rows of a file, directory, glob pattern or URL: see shards.Open. Zero fields
 // of opts default to the values in Config.Options.
+//
+// opts.SkipBad also covers the corrupt images of these files, and their rows that Config.Transform rejects. It does not
+// cover the rows of other sources, whereas Config.SkipBad is one limit for all of them.
 func Files(path string, opts shards.Options) Dataset {
 	return fileDataset{path: path, opts: opts, latest: new(fileList)}.dataset()
 }

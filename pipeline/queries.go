@@ -6,6 +6,8 @@ import (
 	"iter"
 
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/pipeline/internal/view"
+	"github.com/shardfeed/shardfeed/sampler"
 	"github.com/shardfeed/shardfeed/shards"
 )
 
@@ -35,8 +37,23 @@ func (p *Pipeline) Classes() map[string][]string {
 	return classes
 }
 
-// Len returns the number of samples that all ranks together read in an epoch.
+// Len returns the number of samples in an epoch of the dataset, for all ranks together. It ignores Config.Sampler,
+// whose epochs have the length Sampler().Order.Len().
 func (p *Pipeline) Len() int { return p.set.Len() }
+
+// ReadsEachRowOnce reports whether the sampling order of the first epoch visits each row exactly once. That is usually
+// not so after [Dataset.Weighted] or [Mix], even if other operations follow, and never with a [Stream]. Padding, a
+// dropped tail and replaced rows don't count. The call may take time proportional to the number of samples.
+func (p *Pipeline) ReadsEachRowOnce() bool {
+	if p.set.HasStreams() || p.set.HasUnevenDraw() {
+		return false
+	}
+	order := p.Sampler().Order
+	if _, isPermutation := order.(sampler.Invertible); isPermutation {
+		return order.Len() == p.set.Len()
+	}
+	return view.IsPermutation(order.Epoch(p.cfg.Seed, 0), order.Len(), p.set.Len())
+}
 
 // Samples returns the size of the sample index range: all indices in a batch are in [0, Samples()). This can differ
 // from the epoch length, [Pipeline.Len], for weighted, mixed, bucketed or streamed datasets.
@@ -92,5 +109,10 @@ func (p *Pipeline) Replacements(ctx context.Context, epoch, sample int) (iter.Se
 }
 
 // LostRows returns the number of rows in the missing or corrupt shards found so far. These rows are replaced, up
-// to the limit of Options.SkipBad. Individual bad samples are reported to Options.Skipped instead.
+// to the limit of Options.SkipBad. Individual bad samples are counted by [Pipeline.BadRows] instead.
 func (p *Pipeline) LostRows() int { return p.skipper.failures.lostShards().Rows }
+
+// BadRows returns the number of distinct samples that were replaced or dropped so far because they failed individually,
+// as a corrupt image does. It includes prefetched batches, but not the malformed rows that are omitted when files are
+// decoded.
+func (p *Pipeline) BadRows() int { return p.skipper.failures.numBadRows() }

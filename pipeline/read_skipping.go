@@ -103,7 +103,7 @@ func (s *skippingReader) replaceLostSamples(ctx context.Context, step batch.Step
 // lists the shards already known to be missing or corrupt.
 func (s *skippingReader) readSkippingBadSamples(ctx context.Context, step batch.Step, lostShards *view.LostFiles) (*batch.Batch, error) {
 	switch {
-	case s.cfg.SkipBad == 0 && !slices.ContainsFunc(step.Samples, lostShards.Has): // there is nothing to skip
+	case !s.maySkip():
 		return s.batches.read(ctx, step)
 	case s.cfg.DropBad && !isEvaluation(ctx):
 		return s.readDroppingBadSamples(ctx, step, lostShards)
@@ -124,9 +124,13 @@ func (s *skippingReader) readWithReplacements(ctx context.Context, step batch.St
 	}
 
 	// Each attempt uses ctx instead of retryCtx, to keep the limit from user code that does its own replacing.
+	failedAttempts := 0
 	attempt := func(_ context.Context, step batch.Step) (*batch.Batch, error) {
 		b, readErr := s.tryRead(ctx, step, lostShards)
 		if _, foundBad := errors.AsType[*batch.SampleError](readErr); foundBad { // the retry loop now needs eligible
+			if failedAttempts++; s.isRepeatingBadRows(failedAttempts, len(step.Samples)) {
+				return nil, unskippableError{fmt.Errorf("cannot replace a bad sample because no readable samples remain in the stream: %w", readErr)}
+			}
 			var err error
 			if eligible, err = s.finder.eligibleRows(ctx, step); err != nil {
 				return nil, unskippableError{err}
@@ -140,6 +144,13 @@ func (s *skippingReader) readWithReplacements(ctx context.Context, step batch.St
 	retryLoop := batch.ReplaceBadFrom(attempt, replacements, s.failures.addBadSample)
 	b, err := retryLoop(retryCtx, step)
 	return b, unwrapUnskippable(err)
+}
+
+// isRepeatingBadRows reports whether the failed attempts to read a step prove that a stream has only bad rows. A stream
+// has no last candidate, and its bad rows count only in their first pass, so the search would otherwise never end. If
+// each pass has a good row, the way from a sample to the next good one passes each bad row at most twice.
+func (s *skippingReader) isRepeatingBadRows(failedAttempts, samples int) bool {
+	return s.set.HasStreams() && failedAttempts > samples*(2*(s.failures.numBadRows()+s.failures.lostShards().Rows)+1)
 }
 
 // canShrinkBuckets reports whether rows may be dropped from a bucket (a batch of similar-length rows) that exceeds

@@ -14,12 +14,15 @@ import (
 // This file implements Config.DropBad, which removes unreadable samples from a batch instead of replacing them.
 
 // checkDropBad returns an error if Config.DropBad is set for a streamed or packed dataset, neither of which supports
-// it.
+// it, or if no row may be dropped.
 func (d *openedDataset) checkDropBad() error {
 	var kind string
 	switch {
 	case !d.cfg.DropBad:
 		return nil
+	case !d.maySkip():
+		return fault.Optionf("pipeline: Config.DropBad is set, but Options.SkipBad is %d; "+
+			"set Options.SkipBad to the number of rows that may be dropped", d.cfg.SkipBad)
 	case d.set.HasStreams():
 		kind = "a Stream"
 	case d.set.Packed():

@@ -8,6 +8,7 @@ import (
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/base/fault"
+	"github.com/shardfeed/shardfeed/internal/rows/skipping"
 	"github.com/shardfeed/shardfeed/pipeline/internal/view"
 	"github.com/shardfeed/shardfeed/shards"
 )
@@ -17,15 +18,17 @@ import (
 //
 // A sample is "bad" if it fails individually, as a corrupt image does. It counts once, however often it is read.
 // A sample is "lost" if its whole shard is missing or corrupt. All rows of that shard count at once.
+// Both count against the limit of their source, if that is higher than the pipeline's: see view.SkipBudget.
 type failureLog struct {
 	*openedDataset
 	onLoss func() // called after a lost shard has been added, with mu held
 
 	lost atomic.Pointer[view.LostFiles] // the shards lost so far; each new loss stores a new, immutable set
 
-	mu         sync.RWMutex  // guards the fields below, and is held while lost changes
-	badRows    int           // the number of distinct bad rows so far
-	badSamples map[int]error // the error of each bad sample, by sample number
+	mu         sync.RWMutex            // guards the fields below, and is held while lost changes
+	badRows    int                     // the number of distinct bad rows so far
+	badSamples map[int]error           // the error of each bad sample, by sample number
+	spent      map[view.SkipBudget]int // the number of bad and lost rows
 	// badOrigins contains the file and row of each bad sample of a stream. A stream's row gets a different sample
 	// number in each pass over the files, but must count only once.
 	badOrigins  map[string]bool
@@ -43,6 +46,7 @@ var errLostSample = errors.New("cannot read the sample because its file is missi
 
 func newFailureLog(data *openedDataset, onLoss func()) *failureLog {
 	f := &failureLog{openedDataset: data, onLoss: onLoss, badSamples: map[int]error{}, badOrigins: map[string]bool{}}
+	f.spent = map[view.SkipBudget]int{}
 	f.lost.Store(data.reader.NewLostFiles())
 	return f
 }
@@ -66,26 +70,41 @@ func (f *failureLog) addBadSample(bad *batch.SampleError) error {
 		f.badSamples[bad.Sample] = bad.Err
 		return nil
 	}
-	losses := f.lostShards()
-	if limit := f.skipLimit(losses); f.badRows+losses.Rows >= limit {
-		return fmt.Errorf("too many bad samples (the limit is %d): %w", limit, bad)
+	budget := f.reader.SampleBudget(bad.Sample, f.cfg.SkipBad)
+	if budget.Limit <= 0 {
+		return fault.Optionf("%w; the limit of another source does not cover this sample, so set Config.SkipBad to skip it", bad)
 	}
+	if f.spent[budget] >= budget.Limit {
+		return fmt.Errorf("too many bad samples (the limit is %d): %w", budget.Limit, bad)
+	}
+	f.spent[budget]++
 	f.badRows++
 	f.badSamples[bad.Sample] = bad.Err
 	if origin != "" {
 		f.badOrigins[origin] = true
 	}
-	if f.cfg.Skipped != nil {
-		f.cfg.Skipped(bad)
-	}
+	f.report(bad, budget)
 	return nil
 }
 
-// skipLimit returns the maximum number of unreadable rows that may be skipped. This is the pipeline's SkipBad option,
-// or the SkipBad option of a dataset with missing or corrupt shards (lostShards), whichever is larger.
-func (f *failureLog) skipLimit(lostShards *view.LostFiles) int {
-	return max(f.cfg.SkipBad, lostShards.SkipBad)
+// report passes a newly skipped sample to the Skipped callback that goes with its budget, or else warns about it.
+func (f *failureLog) report(bad *batch.SampleError, budget view.SkipBudget) {
+	opts := &f.cfg.Options
+	if !budget.IsShared() {
+		opts = budget.Options()
+	}
+	skipping.OrWarn(opts.Skipped, opts.Warn)(bad)
 }
+
+// numBadRows returns the number of distinct bad rows so far.
+func (f *failureLog) numBadRows() int {
+	f.mu.RLock()
+	defer f.mu.RUnlock()
+	return f.badRows
+}
+
+// maySkip reports whether the pipeline or one of its sources permits skipping rows.
+func (d *openedDataset) maySkip() bool { return d.cfg.SkipBad > 0 || d.reader.HasOwnSkipBudget(0) }
 
 // addLostShard records a missing or corrupt shard and counts its rows toward Options.SkipBad. If the rows cannot be
 // skipped, it returns an error with advice for the user.
@@ -101,14 +120,17 @@ func (f *failureLog) addLostShard(lost *shards.LostError) error {
 		return nil
 	}
 	rows := lost.End - lost.First
-	if needed := f.badRows + after.Rows; needed > f.skipLimit(after) {
+	budget := f.reader.LostFileBudget(lost, f.cfg.SkipBad)
+	needed := f.spent[budget] + after.Rows - before.Rows
+	if needed > budget.Limit || budget.Limit <= 0 {
 		outcome := "replace them with other rows"
 		if f.cfg.DropBad {
 			outcome = "drop them"
 		}
 		return fault.Optionf("a missing or corrupt file makes %d rows unreadable; restore the file, or set Options.SkipBad to %d or more to %s",
-			rows, needed, outcome)
+			rows, max(needed, 1), outcome)
 	}
+	f.spent[budget] = needed
 	if f.cfg.DropBad {
 		f.cfg.Warn(fmt.Sprintf("dropping the %d rows of a missing or corrupt shard: %v", rows, lost))
 		samples := f.reader.NewLostFiles().With(lost) // those of this shard alone

@@ -29,8 +29,8 @@ const maxWeights = 1 << 16
 // Every prefix of an epoch contains each dataset's exact share, rounded up or down.
 // Within this constraint, the mix is random and changes in each epoch.
 //
-// The length of an epoch is the sum of the lengths of the datasets' orders. Depending on its weight,
-// a dataset may be read several times in an epoch, or only in part. Each dataset keeps its position
+// The length of an epoch is the sum of the lengths of the orders whose weight is above 0. Depending on its
+// weight, a dataset may be read several times in an epoch, or only in part. Each dataset keeps its position
 // from one epoch to the next, and is reshuffled only after it has been read completely.
 //
 // If the orders are [Streaming], each row of the global batch is mixed independently, so

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/rows/skipping"
 	"github.com/shardfeed/shardfeed/shards/internal/cache"
 	"github.com/shardfeed/shardfeed/shards/internal/discover"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
@@ -151,7 +152,8 @@ type Options struct {
 	// each object is one row. Most files need neither. See docs/formats/json.md.
 	Field, Orient string
 	// SkipBad is the maximum number of rows to skip because they cannot be decoded, such as lines that are not
-	// valid JSON, and images that are missing from a directory. Skipped, if not nil, is called for each skipped row.
+	// valid JSON, and images that are missing from a directory. Skipped is called for each skipped row. If it is
+	// nil, Warn is called instead, and also once if a table in the cache lacks rows that an earlier Open has skipped.
 	//
 	// Open also accepts a directory whose index.json lists missing shards with up to SkipBad rows in total.
 	// These rows keep their indices, and reading one returns a *[LostError].
@@ -279,15 +281,16 @@ func (o Options) cacheOptions() cache.Options {
 			Field:     o.Field,
 			Orient:    o.Orient,
 		},
-		Read:          o.readOptions(),
-		Split:         o.Split,
-		Config:        o.Config,
-		SkipBad:       o.SkipBad,
-		Timeout:       o.Timeout,
-		CopyFiles:     o.CopyFiles,
-		KeepDownloads: o.KeepDownloads,
-		Skipped:       o.Skipped,
-		Warn:          o.Warn,
+		Read:              o.readOptions(),
+		Split:             o.Split,
+		Config:            o.Config,
+		SkipBad:           o.SkipBad,
+		Timeout:           o.Timeout,
+		CopyFiles:         o.CopyFiles,
+		KeepDownloads:     o.KeepDownloads,
+		Skipped:           skipping.OrWarn(o.Skipped, o.Warn),
+		WarnOfCachedSkips: o.Skipped == nil,
+		Warn:              o.Warn,
 		Progress: func(p progress.Report) {
 			if o.Progress != nil {
 				o.Progress(Progress(p))

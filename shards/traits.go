@@ -1,12 +1,14 @@
 package shards
 
 import (
+	"fmt"
 	"maps"
 	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
 
+	"github.com/shardfeed/shardfeed/internal/base/fault"
 	"github.com/shardfeed/shardfeed/internal/base/lazy"
 	"github.com/shardfeed/shardfeed/internal/rows/traits"
 	"github.com/shardfeed/shardfeed/internal/value/coltype"
@@ -115,11 +117,13 @@ func newHasTextFunc(path string, opts Options) func(string) bool {
 			Split:   opts.Split,
 			Config:  opts.Config,
 			SkipBad: opts.SkipBad,
+			Skipped: func(error) {}, // the table has already reported these rows
 			Cache:   opts.Cache,
 			Context: opts.Context,
 			Warn:    opts.Warn,
 		})
 		if err != nil {
+			fault.WarnIfUnchecked(opts.Warn, fmt.Sprintf("whether column %q contains text", column), err)
 			return true // assume that there is text, so that the caller rejects the column
 		}
 		defer stream.Close()

@@ -21,6 +21,7 @@ jobs:
           seeds SHARDFEED_TEST_WRITES 20
           seeds SHARDFEED_TEST_STREAMS 100
           seeds SHARDFEED_TEST_METAMORPHIC 10
+          seeds SHARDFEED_TEST_COMBINATIONS 20000
           seeds SHARDFEED_CHAINS 1000
           echo SHARDFEED_TEST_NIGHTLY=1 >>"$GITHUB_ENV" # or the gate would run only the first few of these seeds
       - uses: ./.github/actions/gate

@@ -177,8 +177,8 @@ func (j *job) runSteps(ctx context.Context, firstStep int) error {
 			if err != nil {
 				return err
 			}
-			// A source's own SkipBad, which checkPipeline cannot see, also permits replacing the rows of a corrupt shard.
-			if j.data.LostRows() > 0 && !j.data.Config().DropBad {
+			// A source's own SkipBad, which checkPipeline cannot see, also permits replacing rows.
+			if hasSkipped := j.data.LostRows()+j.data.BadRows() > 0; hasSkipped && !j.data.Config().DropBad {
 				return errReplacesRows
 			}
 			lines, err := j.process(ctx, b)

@@ -34,33 +34,11 @@ func checkPipeline(data *pipeline.Pipeline, group Group) error {
 		return errReplacesRows
 	case cfg.AllowChanges: // a finished job would ignore appended rows
 		return fault.Optionf("the input of a job must not change; remove Config.AllowChanges")
-	case !readsEachSampleOnce(data):
+	case !data.ReadsEachRowOnce():
 		return fault.Optionf("the pipeline's sampling order repeats or omits rows; " +
 			"use pipeline.Concat instead of Mix, and remove Dataset.Weighted and Config.Sampler")
 	}
 	return nil
-}
-
-// readsEachSampleOnce reports whether the order of the first epoch is a permutation of the samples.
-func readsEachSampleOnce(data *pipeline.Pipeline) bool {
-	order, samples := data.Sampler().Order, data.Len()
-	if order.Len() != samples {
-		return false
-	}
-	if _, isPermutation := order.(sampler.Invertible); isPermutation {
-		return true
-	}
-	sampleAt := order.Epoch(data.Config().Seed, 0)
-	isRead := make([]bool, samples)
-	for position := range samples {
-		sample := sampleAt(position)
-		isInRange := 0 <= sample && sample < samples
-		if !isInRange || isRead[sample] {
-			return false
-		}
-		isRead[sample] = true
-	}
-	return true
 }
 
 // readWithoutPadding yields the batches of the first epoch from firstStep on. The padding rows are removed before

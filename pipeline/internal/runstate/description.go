@@ -19,10 +19,11 @@ func parseDescription(order, description string) (State, error) {
 	if inner, isMixture := strings.CutPrefix(order, "mixture/1("); isMixture {
 		return parseMixture(splitArguments(strings.TrimSuffix(inner, ")")), source.Facts, paths)
 	}
-	// The run has a single dataset. Its epoch length is in the last fact, or else in the order's name.
+	// The run has a single dataset. Its epoch length is in the order's name, except for a concatenation. For other orders,
+	// the length in the facts may be wrong, because a custom sampler or selection is not part of them.
 	// There is always a last fact, since even an empty description is split into one empty text.
 	length := source.Order.Samples // -1 if the name has no number
-	if last := source.Facts[len(source.Facts)-1]; last.isTopLevel(epochLength) {
+	if last := source.Facts[len(source.Facts)-1]; source.Order.Family == "concat" && last.isTopLevel(epochLength) {
 		length = last.count
 	}
 	if length < 0 {

@@ -173,10 +173,23 @@ func (r *reconciler) checkStreamingUnchanged() error {
 		// A source that draws its rows by weight ignores the user's sampling order, and has no OrderedSets.
 		return source.Weight > 0 && len(source.OrderedSets()) > 0
 	}
-	isStreaming := strings.HasPrefix(r.data.Order, "streaming") && slices.ContainsFunc(r.datasets, usesOrder)
+	wantsStreaming := strings.HasPrefix(r.data.Order, "streaming")
+	isStreaming := wantsStreaming && slices.ContainsFunc(r.datasets, usesOrder)
 	wasStreaming := r.savedStreamingBatchSize() > 0
-	if len(r.result.Stages) > 1 && isStreaming != wasStreaming {
-		return fmt.Errorf("cannot switch a mixture's sampling order to or from \"streaming\" when resuming; %w", ErrMismatch)
+	switch {
+	case len(r.result.Stages) <= 1 || isStreaming == wasStreaming:
+		return nil
+	case wantsStreaming && (wasStreaming || r.savedReadsOnlyWeightedSources()):
+		return fmt.Errorf("with a streaming sampling order, a mixture cannot change to or from reading only weighted sources; "+
+			"keep the weight of at least one other source above 0 in both runs, or of none; %w", ErrMismatch)
 	}
-	return nil
+	return fmt.Errorf("cannot switch a mixture's sampling order to or from \"streaming\" when resuming; %w", ErrMismatch)
+}
+
+// savedReadsOnlyWeightedSources reports whether no active source of the checkpoint uses the user's sampling order, in
+// which case the checkpoint does not say what that order was.
+func (r *reconciler) savedReadsOnlyWeightedSources() bool {
+	return !slices.ContainsFunc(r.saved.lastStage().Components, func(c Component) bool {
+		return c.Weight > 0 && r.saved.Sources[c.ID].Order.usesUserOrder()
+	})
 }

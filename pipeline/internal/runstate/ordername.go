@@ -1,6 +1,7 @@
 package runstate
 
 import (
+	"slices"
 	"strings"
 
 	"github.com/shardfeed/shardfeed/internal/base/lazy"
@@ -40,6 +41,13 @@ func parseOrder(text string) Order {
 		Global:       parseStreamingBatchSize(text),
 		withoutBatch: orderBatchPattern().ReplaceAllString(text, ""),
 	}
+}
+
+// usesUserOrder reports whether the order contains one that Config.Order selects, and not only draws by weight.
+func (o Order) usesUserOrder() bool {
+	return slices.ContainsFunc(orderNamePattern().FindAllStringSubmatch(o.text, -1), func(match []string) bool {
+		return match[1] != "weighted" && match[1] != "mixture"
+	})
 }
 
 // parseSampleCount extracts COUNT from a sampling order string of the form "NAME/VERSION(COUNT...)". It returns -1 if

@@ -1,10 +1,12 @@
 package view
 
 import (
+	"fmt"
 	"slices"
 	"strings"
 
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/base/fault"
 	"github.com/shardfeed/shardfeed/internal/value"
 	"github.com/shardfeed/shardfeed/shards"
 )
@@ -50,9 +52,10 @@ func (t *sourceTable) readKeyPaths(column string) map[string][]string {
 	if t.openStream == nil { // the table has no files
 		return paths
 	}
-	opts := t.rawValueOptions(column)
+	opts, subject := t.rawValueOptions(column), fmt.Sprintf("the fields of column %q in %s", column, t.name)
 	files, err := t.openStream(t.path, opts)
 	if err != nil {
+		fault.WarnIfUnchecked(t.opts.Warn, subject, err)
 		return paths
 	}
 	defer files.Close()
@@ -63,6 +66,7 @@ func (t *sourceTable) readKeyPaths(column string) map[string][]string {
 	rows := rowRange(0, head.Len())
 	b, err := head.Read(opts.Context, batch.Step{Samples: rows})
 	if err != nil {
+		fault.WarnIfUnchecked(t.opts.Warn, subject, err)
 		return paths
 	}
 	defer b.Release()

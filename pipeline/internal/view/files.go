@@ -4,8 +4,10 @@ import (
 	"errors"
 	"maps"
 	"slices"
+	"sync/atomic"
 
 	"github.com/shardfeed/shardfeed/internal/remote/redact"
+	"github.com/shardfeed/shardfeed/internal/rows/skipping"
 	"github.com/shardfeed/shardfeed/shards"
 )
 
@@ -51,7 +53,11 @@ func newFileTable(path string, opts shards.Options, mode ReadMode) *sourceTable 
 	if opts.Whole && !mode.isPacked() {
 		opts.Pad = nil
 	}
+	var wasOpened atomic.Bool
 	open := func(opts shards.Options) (Table, error) {
+		if wasOpened.Swap(true) { // without a callback, Open would warn again about the bad rows that the cache lacks
+			opts.Skipped = skipping.OrWarn(opts.Skipped, opts.Warn)
+		}
 		files, err := shards.Open(path, opts)
 		if err != nil {
 			return nil, err // not files, because a nil *shards.Table would become a non-nil Table

@@ -12,8 +12,7 @@ import (
 // LostFiles is the set of missing or corrupt files that a Reader has found so far, and determines which samples are
 // unreadable as a result. It is immutable and safe for concurrent use.
 type LostFiles struct {
-	Rows    int // the total number of rows in the lost files
-	SkipBad int // how many rows may be lost: the highest Options.SkipBad of the affected tables
+	Rows int // the total number of rows in the lost files
 
 	reader  *Reader
 	files   map[*sourceTable][]*shards.LostError // nil if nothing is lost
@@ -72,10 +71,9 @@ func (l *LostFiles) With(lost *shards.LostError) *LostFiles {
 		return l
 	}
 	updated := &LostFiles{
-		Rows:    l.Rows,
-		SkipBad: max(l.SkipBad, t.opts.SkipBad),
-		reader:  l.reader,
-		files:   map[*sourceTable][]*shards.LostError{},
+		Rows:   l.Rows,
+		reader: l.reader,
+		files:  map[*sourceTable][]*shards.LostError{},
 	}
 	if !l.hasFileInOtherTable(t, lost) { // sources may share a file, whose rows count only once
 		updated.Rows += newRows

@@ -87,10 +87,37 @@ func (s *Set) Freeze() *Set {
 		childIndex:      order.Epoch(0, 0),
 		numSamples:      s.epochLength,
 		sizes:           oneShard(s.epochLength),
+		isFrozen:        true,
 		inheritedFields: s.inheritedFields,
 	}
 	fixed.scatteredBy = "applying an operation after weighted or mix"
 	return fixed
+}
+
+// HasUnevenDraw reports whether s contains a frozen epoch of a weighted or mixed set that repeats or omits some of that
+// set's samples. The sample numbers of s do not show this.
+func (s *Set) HasUnevenDraw() bool {
+	isUneven := func(node *Set) bool {
+		return node.isFrozen && !IsPermutation(node.childIndex, node.numSamples, node.child.numSamples)
+	}
+	return len(s.findNodes(isUneven)) > 0
+}
+
+// IsPermutation reports whether the first length results of sampleAt contain each number in [0, samples) once.
+func IsPermutation(sampleAt func(position int) int, length, samples int) bool {
+	if length != samples {
+		return false
+	}
+	isDrawn := make([]bool, samples)
+	for position := range length {
+		sample := sampleAt(position)
+		isInRange := 0 <= sample && sample < samples
+		if !isInRange || isDrawn[sample] {
+			return false
+		}
+		isDrawn[sample] = true
+	}
+	return true
 }
 
 // sequentialOrder returns an order that visits the samples of s without shuffling.

@@ -24,6 +24,9 @@ type Set struct {
 	children    []*Set        // for a join (Concat or Mix), the inputs, numbered end to end
 	childStarts []int         // the first sample of each child
 
+	// isFrozen marks a selection that Freeze has made from one epoch of child.
+	isFrozen bool
+
 	// source is the index of the outermost join's child that contains this set, or noSource.
 	source int
 

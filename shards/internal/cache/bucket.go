@@ -28,7 +28,7 @@ func (d *dataset) shouldJoinParts(numParts int, decodedBytes int64) bool {
 	if !source.MountOf(d.ctx, d.groupName(0)).Bucket {
 		return false
 	}
-	account, err := cachedir.OpenAccount(d.dir, d.opts.Size)
+	account, err := cachedir.OpenAccount(d.dir, d.opts.Size) // the answer affects only speed
 	if err != nil {
 		return false
 	}

@@ -6,6 +6,7 @@ import (
 	"path/filepath"
 	"strings"
 
+	"github.com/shardfeed/shardfeed/internal/base/fault"
 	"github.com/shardfeed/shardfeed/internal/files/inflight"
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
@@ -27,9 +28,10 @@ func (in input) companionFingerprint(ctx context.Context) (string, error) {
 			if isListed[name] || source.LacksCompanion(ctx, in.files[i], filepath.Base(name)) {
 				continue
 			}
-			// errors are left to the format's reader
 			if companion, err := source.Sibling(ctx, in.files[i], filepath.Base(name)); err == nil {
 				versions[i] += fmt.Sprintln(i, companion.Size, companion.Tag)
+			} else if fault.IsStorageFailure(err) { // other errors are left to the format's reader
+				return err
 			}
 		}
 		return nil

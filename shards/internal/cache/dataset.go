@@ -367,7 +367,10 @@ func (d *dataset) open(chunks []chunkInfo, opts mapped.Options) (*mapped.Table, 
 	}
 	for _, p := range chunks {
 		dir := slashpath.Join(d.dir, p.Dir)
-		warnings, _ := decode.ReadWarnings(dir) // the chunk's checksums were already verified
+		warnings, err := decode.ReadWarnings(dir)
+		if err != nil {
+			return nil, err
+		}
 		d.warn(warnings)
 		if file, err := d.referencedFile(p); err != nil {
 			i := slices.IndexFunc(d.meta.Chunks, func(other chunkInfo) bool { return other.Dir == p.Dir })

@@ -88,7 +88,7 @@ func (d *dataset) attributeToSource(err error) error {
 	if null, ok := errors.AsType[*ipcfile.NullError](fileErr.Err); ok && null.Row >= 0 {
 		var shard int
 		fmt.Sscanf(filepath.Base(fileErr.File), "part-%d.arrow", &shard)
-		if written, err := manifest.Read(d.chunkDir(i)); err == nil {
+		if written, err := manifest.Read(d.chunkDir(i)); err == nil { // this only adds detail to an error
 			for _, before := range written.Shards[:min(shard, len(written.Shards))] {
 				null.Row += before.Rows
 			}

@@ -69,7 +69,7 @@ func (d *dataset) shouldCacheMountedTokens(ctx context.Context, account *cachedi
 	if !source.MountOf(ctx, first).Copy || source.HasUnknownTime(ctx, first) {
 		return false
 	}
-	return account.HasSpaceFor(d.cacheBytes()) && cachedir.CheckWritable(d.root) == nil
+	return account.HasSpaceFor(d.cacheBytes()) && cachedir.CheckWritable(d.root) == nil // otherwise the files are read in place
 }
 
 // filesMatchIndex reports whether every file has the size and modification time recorded in the index. It returns

@@ -7,6 +7,7 @@ import (
 	"io/fs"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/shardfeed/shardfeed/internal/files/cachedir"
@@ -35,6 +36,10 @@ type Options struct {
 	Progress      func(progress.Report) // must not be nil
 	Warn          func(string)          // must not be nil
 
+	// WarnOfCachedSkips causes a warning if the dataset lacks bad rows that were not passed to Skipped, because another
+	// call has decoded them.
+	WarnOfCachedSkips bool
+
 	Split, Config string
 	Counts        []int // row count of each file, or nil; if set, all files must have the same schema
 
@@ -59,14 +64,27 @@ func Open(ctx context.Context, path string, f *format.Format, files []source.Fil
 	return retryIfEvicted(func() (mapped.Reader, error) { return openFiles(ctx, path, f, files, opts) })
 }
 
-// errEvicted indicates that another process removed a cache entry before the table being opened could protect it.
-var errEvicted = errors.New("the cache entry was removed by another process; " +
-	"increase SHARDFEED_CACHE_SIZE, or give each process its own SHARDFEED_CACHE")
+// evictedError indicates that a cache entry was removed before the table being opened could protect it.
+type evictedError struct {
+	dir  string // the entry
+	size int64  // Options.Size
+}
 
+func (evictedError) Error() string {
+	return "the cache entry was removed by another process; increase SHARDFEED_CACHE_SIZE, or give each process its own SHARDFEED_CACHE"
+}
+
+// retryIfEvicted calls open again if the entry was evicted, and protects the entry meanwhile. Otherwise sources that are
+// opened in parallel could keep evicting each other's entries from a small cache.
 func retryIfEvicted(open func() (mapped.Reader, error)) (r mapped.Reader, err error) {
 	for range 3 {
-		if r, err = open(); !errors.Is(err, errEvicted) {
+		r, err = open()
+		evicted, ok := errors.AsType[evictedError](err)
+		if !ok {
 			break
+		}
+		if account, err := cachedir.OpenAccount(evicted.dir, evicted.size); err == nil { // open reports the same error
+			defer account.Close()
 		}
 	}
 	return r, err
@@ -74,6 +92,10 @@ func retryIfEvicted(open func() (mapped.Reader, error)) (r mapped.Reader, err er
 
 func openFiles(ctx context.Context, path string, f *format.Format, files []source.File, opts Options) (mapped.Reader, error) {
 	opts.Format = opts.FormatOptions(f)
+	var hasReported atomic.Bool
+	if skipped := opts.Skipped; skipped != nil {
+		opts.Skipped = func(err error) { hasReported.Store(true); skipped(err) }
+	}
 	in := newListedInput(path, f, files)
 	opts.downloads = newDownloads(in, opts)
 	if opts.downloads != nil {
@@ -89,6 +111,9 @@ func openFiles(ctx context.Context, path string, f *format.Format, files []sourc
 	}
 	if err := a.checkBadRowLimit(); err != nil { // the entry may have been written with a higher limit
 		return nil, fmt.Errorf("shards: %w", err)
+	}
+	if opts.WarnOfCachedSkips && a.meta.Bad > 0 && !hasReported.Load() {
+		opts.Warn(fmt.Sprintf("%s: skipping bad rows (%d in total), which were reported when the files were first decoded", a.path, a.meta.Bad))
 	}
 	return a.openTable(a.ctx, opts)
 }
@@ -113,7 +138,7 @@ func (d *dataset) shouldDecodeEagerly(types []format.Column) bool {
 func (d *dataset) openTable(ctx context.Context, opts Options) (_ mapped.Reader, err error) {
 	defer func() {
 		if errors.Is(err, fs.ErrNotExist) && !cachedir.Exists(d.columnsDir()) {
-			err = fmt.Errorf("%w: %w", err, errEvicted)
+			err = fmt.Errorf("%w: %w", err, evictedError{d.dir, opts.Size})
 		}
 	}()
 	d.warn(d.meta.Warnings)

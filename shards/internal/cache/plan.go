@@ -156,7 +156,7 @@ func (d *dataset) storePlan(names []string, plan *format.Plan) {
 	if x := d.opts.indexScan; x != nil {
 		x.Log.Put(d.planFile(names), plan)
 	} else if d.createEntry() == nil {
-		_ = cachedir.WriteJSON(slashpath.Join(d.dir, d.planFile(names)), planRecord{plan})
+		_ = cachedir.WriteJSON(slashpath.Join(d.dir, d.planFile(names)), planRecord{plan}) // the plan can be made again
 	}
 }
 

@@ -42,6 +42,7 @@ func (d *dataset) newReader(ctx context.Context, opts Options, types []format.Co
 		err = d.decodeMissingChunks(ctx, account, types)
 		overBudget = !cached && account.Reserve(nil, cachedir.Idle) > 0
 		if err == nil && !overBudget {
+			// A chunk that cannot be checked counts as missing, and is decoded again.
 			whole, err = d.openAllChunks(opts.Read, func(dir string) bool { return cachedir.Check(ctx, dir) == nil })
 		}
 	}
@@ -115,7 +116,7 @@ func (d *dataset) decodeMissingChunks(ctx context.Context, account *cachedir.Acc
 	var missing []int
 	all := cachedir.Claim{Dir: d.dir}
 	for i, chunk := range d.meta.Chunks {
-		if cachedir.Check(ctx, d.chunkDir(i)) != nil {
+		if cachedir.Check(ctx, d.chunkDir(i)) != nil { // a chunk that cannot be checked is decoded again
 			missing = append(missing, i)
 			all.Bytes += chunk.Bytes
 		}

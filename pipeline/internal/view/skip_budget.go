@@ -1,0 +1,50 @@
+package view
+
+import "github.com/shardfeed/shardfeed/shards"
+
+// A SkipBudget identifies a group of rows that share one limit on unreadable rows. A table whose Options.SkipBad exceeds
+// the pipeline's has a budget of its own. All other tables share the pipeline's budget. Budgets are comparable.
+type SkipBudget struct {
+	Limit int
+	table *sourceTable // nil for the pipeline's budget
+}
+
+// IsShared reports whether b is the pipeline's budget.
+func (b SkipBudget) IsShared() bool { return b.table == nil }
+
+// Options returns the options of the table that owns b, which must not be shared.
+func (b SkipBudget) Options() *shards.Options { return &b.table.opts }
+
+func (t *sourceTable) skipBudget(sharedLimit int) SkipBudget {
+	if t.opts.SkipBad > sharedLimit {
+		return SkipBudget{Limit: t.opts.SkipBad, table: t}
+	}
+	return SkipBudget{Limit: sharedLimit}
+}
+
+// HasOwnSkipBudget reports whether the Options.SkipBad of some table exceeds sharedLimit, which is the pipeline's.
+func (r *Reader) HasOwnSkipBudget(sharedLimit int) bool {
+	for _, t := range r.tables {
+		if t.opts.SkipBad > sharedLimit {
+			return true
+		}
+	}
+	return false
+}
+
+// SampleBudget returns the budget that covers sample. A packed row that may contain documents of several tables belongs
+// to the pipeline's budget.
+func (r *Reader) SampleBudget(sample, sharedLimit int) SkipBudget {
+	if r.rows.inRange(sample) {
+		node, _ := r.rows.resolveSample(sample)
+		if tables := node.tables(); len(tables) == 1 {
+			return tables[0].skipBudget(sharedLimit)
+		}
+	}
+	return SkipBudget{Limit: sharedLimit}
+}
+
+// LostFileBudget returns the budget that covers the rows of lost, which must come from AsLostFile.
+func (r *Reader) LostFileBudget(lost *shards.LostError, sharedLimit int) SkipBudget {
+	return r.tableContaining(lost).skipBudget(sharedLimit)
+}
