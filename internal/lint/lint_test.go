@@ -59,7 +59,7 @@ examples < pipeline sampler shards loader pinned trainer
 
 var (
 	mayUnsafe = []string{
-		"batch", "internal/cudasim", "internal/files/mmap", "pinned", "pinned/cuda", "pinned/cuda/internal/cu", "pinned/cuda/internal/driver", "shards/images", "shards/images/internal/kerneltest", "shards/internal/cpucache", "shards/internal/ipcfile", "shards/internal/strips",
+		"batch", "internal/cudasim", "internal/files/mmap", "internal/testsupport/faildisk", "pinned", "pinned/cuda", "pinned/cuda/internal/cu", "pinned/cuda/internal/driver", "shards/images", "shards/images/internal/kerneltest", "shards/internal/cpucache", "shards/internal/ipcfile", "shards/internal/strips",
 		"trainer/cuda/internal/kernels", "trainer/cuda/nccl/internal/comm", "trainer/nn/internal/gemm",
 		"trainer/ranks/local/internal/arena", "trainer/ranks/local/internal/barrier", "trainer/ranks/local/internal/shm",
 		"trainer/ranks/mpi/internal/comm",
@@ -94,7 +94,7 @@ func (s sourceFile) hasBuildConstraint() bool {
 
 // isProgram reports whether the file belongs to a command, benchmark or example rather than a library.
 func (s sourceFile) isProgram() bool {
-	return s.pkg == "bench" || strings.HasPrefix(s.pkg, "bench/") || strings.HasPrefix(s.pkg, "cmd/") || strings.HasPrefix(s.pkg, "examples/")
+	return s.Name.Name == "main" || s.pkg == "bench" || strings.HasPrefix(s.pkg, "bench/") || strings.HasPrefix(s.pkg, "cmd/") || strings.HasPrefix(s.pkg, "examples/")
 }
 
 var fset = token.NewFileSet()

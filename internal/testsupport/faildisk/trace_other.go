@@ -1,0 +1,6 @@
+//go:build !linux || !amd64
+
+package faildisk
+
+// Run returns ErrUnsupported.
+func Run(Plan) (Report, error) { return Report{}, ErrUnsupported }
