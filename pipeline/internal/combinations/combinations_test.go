@@ -111,7 +111,7 @@ func check(c Case) (outcome any) {
 	if _, hasFailed := outcome.(failure); hasFailed {
 		return outcome
 	}
-	for deadline := time.Now().Add(timeouts.Hang); runtime.NumGoroutine() > goroutines; time.Sleep(100 * time.Microsecond) {
+	for deadline := time.Now().Add(timeouts.Hang); runtime.NumGoroutine() > goroutines; <-time.After(100 * time.Microsecond) {
 		if time.Now().After(deadline) {
 			return failure{leak, allStacks()}
 		}

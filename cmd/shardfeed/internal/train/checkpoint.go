@@ -91,7 +91,7 @@ func (o *options) checkCheckpoint(train *imagePipeline) error {
 		if err := checkpoint.Lock(o.checkpoint); err != nil && !errors.Is(err, errors.ErrUnsupported) {
 			return err
 		}
-		defer checkpoint.Unlock(o.checkpoint)
+		defer checkpoint.Unlock(o.checkpoint) // if this fails, the lock ends with the process
 	}
 	_, err := o.findStart(train)
 	return err
