@@ -20,6 +20,8 @@ import (
 // The padding may be a copy of a real sample of the same step. If user code repeats that sample, Place
 // divides its rows in proportion. So code that repeats rows must keep the padding rows, and treat them
 // like the others: a sample that is real once and padding once, and then occurs twice, counts once.
+// If the count is no multiple of the step's, as with three such rows, Place assumes that the padding
+// was dropped. In either case, code that sets Padded to a new value other than 0 is trusted.
 //
 // If the samples have changed and Groups has not, Place adjusts Groups, or clears it if the rows are no
 // longer in the order of their groups.

@@ -72,7 +72,7 @@ func (f *failureLog) addBadSample(bad *batch.SampleError) error {
 	}
 	budget := f.reader.SampleBudget(bad.Sample, f.cfg.SkipBad)
 	if budget.Limit <= 0 {
-		return fault.Optionf("%w; the limit of another source does not cover this sample, so set Config.SkipBad to skip it", bad)
+		return fault.Optionf("%w; no source's SkipBad covers this sample, so set Config.SkipBad to skip it", bad)
 	}
 	if f.spent[budget] >= budget.Limit {
 		return fmt.Errorf("too many bad samples (the limit is %d): %w", budget.Limit, bad)
@@ -83,17 +83,18 @@ func (f *failureLog) addBadSample(bad *batch.SampleError) error {
 	if origin != "" {
 		f.badOrigins[origin] = true
 	}
-	f.report(bad, budget)
+	f.report(bad)
 	return nil
 }
 
-// report passes a newly skipped sample to the Skipped callback that goes with its budget, or else warns about it.
-func (f *failureLog) report(bad *batch.SampleError, budget view.SkipBudget) {
-	opts := &f.cfg.Options
-	if !budget.IsShared() {
-		opts = budget.Options()
+// report passes a newly skipped sample to the pipeline's Skipped callback, or else to that of its source, or else
+// warns about it.
+func (f *failureLog) report(bad *batch.SampleError) {
+	skipped := f.cfg.Skipped
+	if source := f.reader.SampleOptions(bad.Sample); skipped == nil && source != nil {
+		skipped = source.Skipped
 	}
-	skipping.OrWarn(opts.Skipped, opts.Warn)(bad)
+	skipping.OrWarn(skipped, f.cfg.Warn)(bad)
 }
 
 // numBadRows returns the number of distinct bad rows so far.

@@ -1,6 +1,7 @@
 package shards_test
 
 import (
+	"errors"
 	"net/http"
 	"os"
 	"path/filepath"
@@ -76,6 +77,26 @@ func TestOptionalRemoteFiles(t *testing.T) {
 		}))
 		if got := openForWarnings(t, server.URL+"/rank-0.jsonl"); warns != strings.Contains(got, http.StatusText(status)) || !warns && got != "" {
 			t.Errorf("with the status %d for the marker of an unfinished job, the warnings are %q", status, got)
+		}
+	}
+}
+
+// A broken link in a table's log hides neither the log nor the failure to read it.
+func TestBrokenLinkInTableLog(t *testing.T) {
+	needs.Unix(t, "symbolic links")
+	dir := t.TempDir()
+	err := errors.Join(
+		os.Mkdir(dir+"/_delta_log", 0o777),
+		os.WriteFile(dir+"/_delta_log/00000000000000000000.json", []byte(`{"remove":{"path":"part-0-tid-1-a.parquet"}}`), 0o666),
+		os.Symlink("gone", dir+"/_delta_log/00000000000000000001.json"),
+		os.WriteFile(dir+"/part-0-tid-1-a.parquet", []byte(encodeParquet(t, struct{ N int64 }{1})), 0o666),
+	)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, path := range []string{dir, dir + "/*.parquet"} {
+		if got := openForWarnings(t, path); !strings.Contains(got, "00000000000000000001.json") {
+			t.Errorf("opening %s: the warnings are %q, want one that names the link", path, got)
 		}
 	}
 }

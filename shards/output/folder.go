@@ -108,7 +108,7 @@ func (f *folder) Check(context.Context) (finished bool, err error) {
 		return finished, err
 	}
 	first := f.Out // the outermost directory that the job must create
-	for !exists(slashpath.Dir(first)) && slashpath.Dir(first) != first {
+	for !mayExist(slashpath.Dir(first)) && slashpath.Dir(first) != first {
 		first = slashpath.Dir(first)
 	}
 	trial, err := atomicdir.New(first)
@@ -242,7 +242,7 @@ func (f *folder) lock(part int, wait func(why error) error) error {
 			return nil
 		case errors.Is(err, atomicdir.ErrBusy):
 			err = wait(err)
-		case errors.Is(err, fs.ErrNotExist) && exists(slashpath.Dir(f.dir)): // another process removed the directory
+		case errors.Is(err, fs.ErrNotExist) && mayExist(slashpath.Dir(f.dir)): // another process removed the directory
 			err = nil
 		}
 		if err != nil {
@@ -284,8 +284,8 @@ func listNumberedEntries(dir string) (numbers []int, err error) {
 	return numbers, err
 }
 
-// exists reports whether a file may exist. After an error it returns true, so that the caller keeps or accesses the file.
-func exists(name string) bool {
+// mayExist reports whether a file may exist. After an error it returns true, so that the caller keeps or accesses the file.
+func mayExist(name string) bool {
 	_, err := os.Lstat(name)
 	return !errors.Is(err, fs.ErrNotExist)
 }

@@ -60,7 +60,7 @@ func (a *folderAttempt) writePart(write func(Part) error) (err error) {
 			return err
 		}
 		defer func() {
-			if err != nil && !a.done && !exists(a.Dir(0)) { // there is nothing to keep
+			if err != nil && !a.done && !mayExist(a.Dir(0)) { // there is nothing to keep
 				_ = errors.Join(os.Remove(a.partFile(a.Part)), atomicdir.RemoveLocked(dir), os.Remove(a.dir))
 			}
 			_ = atomicdir.Unlock(dir) // on failure, the lock is released when the process exits
@@ -261,7 +261,7 @@ func (a *folderAttempt) join(receipt []byte) error {
 }
 
 func (a *folderAttempt) Clean() error {
-	if !exists(a.dir) {
+	if !mayExist(a.dir) {
 		return nil
 	}
 	if err := atomicdir.SyncDir(slashpath.Dir(a.Out)); err != nil {

@@ -126,9 +126,13 @@ func Peek(dir, name string, state any) (Checkpoint, error) {
 }
 
 // Steps returns the steps of the checkpoints in dir, in ascending order. It
-// omits corrupt checkpoints. If dir does not exist, the result is empty.
+// omits corrupt checkpoints, and older ones that this user may not read. If dir
+// does not exist, the result is empty.
 func Steps(dir string) ([]int, error) {
 	all, err := listValid(dir)
+	if forbidden, ok := errors.AsType[*forbiddenError](err); ok && len(all) > 0 && all[len(all)-1].Step > forbidden.step {
+		err = nil
+	}
 	if err != nil {
 		return nil, fmt.Errorf("checkpoint: %w", err)
 	}
@@ -139,24 +143,37 @@ func Steps(dir string) ([]int, error) {
 	return steps, nil
 }
 
+// A forbiddenError describes the newest checkpoint that this user may not read.
+type forbiddenError struct {
+	step int
+	err  error
+}
+
+func (e *forbiddenError) Error() string { return e.err.Error() }
+
+func (e *forbiddenError) Unwrap() error { return e.err }
+
 // listValid returns the parsed state.json of each checkpoint in dir, skipping corrupt checkpoints. It validates the
 // header and size of each tensor file, but does not read the tensor data. A checkpoint that cannot be read may be
-// valid, so that is an error.
-func listValid(dir string) (states []stateFile, err error) {
-	steps, err := listSteps(dir)
+// valid, so that is an error. With a [forbiddenError], the states of the other checkpoints are returned too.
+func listValid(dir string) (states []stateFile, listErr error) {
+	steps, listErr := listSteps(dir)
 	for _, step := range steps {
 		path := checkpointPath(dir, step)
 		file, err := readState(filepath.Join(path, stateFileName), step)
 		if err == nil {
 			_, err = readModel(filepath.Join(path, modelFileName), readHeader)
 		}
-		if err == nil {
+		switch {
+		case err == nil:
 			states = append(states, file)
-		} else if fault.IsStorageFailure(err) {
+		case errors.Is(err, fs.ErrPermission):
+			listErr = &forbiddenError{step, err}
+		case fault.IsStorageFailure(err):
 			return nil, err
 		}
 	}
-	return states, err
+	return states, listErr
 }
 
 // listSteps returns the step numbers of the step-N subdirectories of dir, in ascending order.

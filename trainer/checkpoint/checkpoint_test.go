@@ -533,7 +533,7 @@ func TestSaveOrdersSyncsAndRenames(t *testing.T) {
 		keep int
 		want string
 	}{
-		{newCheckpoint(1), 0, `mkdir c, sync ., ` + fill + `rename c/N, sync c` + latest},
+		{newCheckpoint(1), 0, `mkdir c, ` + fill + `rename c/N, sync c` + latest},
 		{newCheckpoint(1), 0, fill + `rename c/.replaced-N, rename c/N, sync c` + latest + `, remove c/.replaced-N`},
 		{newCheckpointWithMetric(2, 0.5), 1, fill + `rename c/N, sync c` + latest + best + `, rename c/.tmp-step-1, remove c/.tmp-step-1`},
 		{newCheckpointWithMetric(3, 0.4), 1, fill + `rename c/N, sync c` + latest},

@@ -359,14 +359,7 @@ func (s saver) mkdirAll(dir string) error {
 	if _, err := os.Stat(dir); !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
-	parent := filepath.Dir(dir)
-	if err := s.mkdirAll(parent); err != nil {
-		return err
-	}
-	if err := s.do("mkdir", dir, func() error { return os.Mkdir(dir, 0o777) }); err != nil {
-		return err
-	}
-	return s.syncDir(parent)
+	return s.do("mkdir", dir, func() error { return atomicdir.MkdirAll(dir) })
 }
 
 // removeLeftovers removes the temporary files and directories that Save left in dir. If Save was interrupted while
@@ -450,17 +443,15 @@ func discard(path string) error {
 // prune updates the "best" file and removes old checkpoints as described for Save, always keeping savedStep. It
 // renames each checkpoint before deleting it, so that readers never see a partial checkpoint.
 func (s saver) prune(dir string, keep, savedStep int) error {
-	all, err := listValid(dir)
+	all, listErr := listValid(dir)
+	best, err := s.updateBest(dir, all, listErr)
 	if err != nil {
-		return err
-	}
-	if err := s.markBest(dir, bestStep(all)); err != nil {
 		return err
 	}
 	if keep > 0 {
 		others := slices.DeleteFunc(slices.Clone(all), func(c stateFile) bool { return c.Step == savedStep })
 		for _, c := range others[:max(0, len(others)-(keep-1))] {
-			if c.Step == bestStepByMetric(all, c.MetricName) {
+			if c.Step == best || c.Step == bestStepByMetric(all, c.MetricName) {
 				continue
 			}
 			name := stepName(c.Step)
@@ -469,7 +460,23 @@ func (s saver) prune(dir string, keep, savedStep int) error {
 			}
 		}
 	}
-	return s.removeLeftovers(dir)
+	return errors.Join(listErr, s.removeLeftovers(dir))
+}
+
+// updateBest updates dir's "best" file from the results of listValid, and returns the step that it then names. A
+// forbidden checkpoint may be the best one, so the file stays as it is if there is one.
+func (s saver) updateBest(dir string, all []stateFile, listErr error) (int, error) {
+	if listErr == nil {
+		return bestStep(all), s.markBest(dir, bestStep(all))
+	}
+	if _, ok := errors.AsType[*forbiddenError](listErr); !ok {
+		return noStep, listErr
+	}
+	best, err := readPointerFile(filepath.Join(dir, Best))
+	if errors.Is(err, fs.ErrNotExist) {
+		return noStep, nil
+	}
+	return best, err
 }
 
 // writeFile creates the file at path, calls writeContent to fill it, and syncs it to disk.

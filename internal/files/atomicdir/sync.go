@@ -62,7 +62,8 @@ func MkdirAll(dir string) error {
 	if err == nil || errors.Is(err, fs.ErrPermission) && isWriteOnly(parent) {
 		return nil
 	}
-	os.Remove(dir) // or the next call would take it for durable; this fails if another process uses it already
+	// A later call would otherwise find the directory, and not sync it. This fails if another process uses it already.
+	os.Remove(dir)
 	return err
 }
 

@@ -49,7 +49,8 @@ func TestCombinations(t *testing.T) {
 		return
 	}
 	first, end := seeds(t)
-	for seed := first; seed < end; seed++ {
+	failsFast := flag.Lookup("test.failfast").Value.String() == "true"
+	for seed := first; seed < end && !(failsFast && t.Failed()); seed++ {
 		c := generate(seed)
 		switch outcome := check(c).(type) {
 		case nil:

@@ -39,6 +39,11 @@ func (h *history) checkConsumed() {
 		if c.Rows != -1 && c.Rows != h.delivered[i] || c.Packed && c.Tokens != -1 && c.Tokens != h.tokens[i] {
 			fail("Consumed", "%+v, want rows %v, tokens %v", all, h.delivered, h.tokens)
 		}
+		if h.Data.isMixture() && !h.streams && c.Rows != -1 && c.Passes != -1 && i < len(h.Data.Inputs) {
+			if m := h.model(h.Data.Inputs[i], false); m.exact && m.n > 0 && c.Passes != c.Rows/m.n {
+				fail("Consumed.Passes", "%+v, but source %d has %d rows", all, i, m.n)
+			}
+		}
 	}
 	counts["checks of Consumed"]++
 }

@@ -175,6 +175,26 @@ func TestSkipBadOfASourceCoversOnlyItsOwnRows(t *testing.T) {
 	}
 }
 
+func TestSkippedOfThePipelineTakesPrecedence(t *testing.T) {
+	dir, corrupt := badImages(t)
+	for _, sourceLimit := range []int{0, 2000} {
+		for _, hasSharedCallback := range []bool{false, true} {
+			var ofSource, shared warnings
+			source := pipeline.Files(dir, shards.Options{SkipBad: sourceLimit, Skipped: func(err error) { ofSource.add(err.Error()) }})
+			cfg := pipeline.Config{Images: pipeline.Images{Height: 2, Width: 2}, Options: shards.Options{SkipBad: 1000, Nulls: true}}
+			receiver, other := &ofSource, &shared
+			if hasSharedCallback {
+				cfg.Skipped = func(err error) { shared.add(err.Error()) }
+				receiver, other = other, receiver
+			}
+			if _, err := countRows(openForTest(t, source, cfg)); err != nil || len(receiver.messages) != corrupt || len(other.messages) != 0 {
+				t.Errorf("limit %d, shared callback %v: got %v, with %q for the source and %q for the pipeline",
+					sourceLimit, hasSharedCallback, err, ofSource.messages, shared.messages)
+			}
+		}
+	}
+}
+
 func TestEachBadRowCausesOneWarning(t *testing.T) {
 	images, corrupt := badImages(t)
 	torn, cache := t.TempDir(), t.TempDir()

@@ -181,7 +181,7 @@ func (r *reconciler) checkStreamingUnchanged() error {
 		return nil
 	case wantsStreaming && (wasStreaming || r.savedReadsOnlyWeightedSources()):
 		return fmt.Errorf("with a streaming sampling order, a mixture cannot change to or from reading only weighted sources; "+
-			"keep the weight of at least one other source above 0 in both runs, or of none; %w", ErrMismatch)
+			"either both runs or neither must read a source that is not weighted; %w", ErrMismatch)
 	}
 	return fmt.Errorf("cannot switch a mixture's sampling order to or from \"streaming\" when resuming; %w", ErrMismatch)
 }

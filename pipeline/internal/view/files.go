@@ -55,7 +55,9 @@ func newFileTable(path string, opts shards.Options, mode ReadMode) *sourceTable 
 	}
 	var wasOpened atomic.Bool
 	open := func(opts shards.Options) (Table, error) {
-		if wasOpened.Swap(true) { // without a callback, Open would warn again about the bad rows that the cache lacks
+		// Without a Skipped callback, Open warns about the bad rows that a cache entry lacks. Any callback turns that
+		// off, so that only the first Open warns.
+		if wasOpened.Swap(true) {
 			opts.Skipped = skipping.OrWarn(opts.Skipped, opts.Warn)
 		}
 		files, err := shards.Open(path, opts)

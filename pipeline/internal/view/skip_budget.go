@@ -9,12 +9,6 @@ type SkipBudget struct {
 	table *sourceTable // nil for the pipeline's budget
 }
 
-// IsShared reports whether b is the pipeline's budget.
-func (b SkipBudget) IsShared() bool { return b.table == nil }
-
-// Options returns the options of the table that owns b, which must not be shared.
-func (b SkipBudget) Options() *shards.Options { return &b.table.opts }
-
 func (t *sourceTable) skipBudget(sharedLimit int) SkipBudget {
 	if t.opts.SkipBad > sharedLimit {
 		return SkipBudget{Limit: t.opts.SkipBad, table: t}
@@ -35,13 +29,28 @@ func (r *Reader) HasOwnSkipBudget(sharedLimit int) bool {
 // SampleBudget returns the budget that covers sample. A packed row that may contain documents of several tables belongs
 // to the pipeline's budget.
 func (r *Reader) SampleBudget(sample, sharedLimit int) SkipBudget {
+	if table := r.onlyTableOf(sample); table != nil {
+		return table.skipBudget(sharedLimit)
+	}
+	return SkipBudget{Limit: sharedLimit}
+}
+
+// SampleOptions returns the options of the table that sample comes from, or nil if it may come from several.
+func (r *Reader) SampleOptions(sample int) *shards.Options {
+	if table := r.onlyTableOf(sample); table != nil {
+		return &table.opts
+	}
+	return nil
+}
+
+func (r *Reader) onlyTableOf(sample int) *sourceTable {
 	if r.rows.inRange(sample) {
 		node, _ := r.rows.resolveSample(sample)
 		if tables := node.tables(); len(tables) == 1 {
-			return tables[0].skipBudget(sharedLimit)
+			return tables[0]
 		}
 	}
-	return SkipBudget{Limit: sharedLimit}
+	return nil
 }
 
 // LostFileBudget returns the budget that covers the rows of lost, which must come from AsLostFile.

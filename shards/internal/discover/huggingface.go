@@ -14,6 +14,7 @@ import (
 	"github.com/shardfeed/shardfeed/internal/base/fault"
 	"github.com/shardfeed/shardfeed/internal/base/lazy"
 	"github.com/shardfeed/shardfeed/internal/encoding/jsonstream"
+	"github.com/shardfeed/shardfeed/internal/files/disk"
 	"github.com/shardfeed/shardfeed/internal/files/slashpath"
 	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
 	"github.com/shardfeed/shardfeed/shards/internal/manifest"
@@ -84,11 +85,16 @@ var arrowShardSuffix = lazy.Regexp(`(-\d+-of-\d+)?\.arrow$`)
 // listHuggingFaceCache returns the Arrow shards in a cache directory of Hugging Face's load_dataset, or nil if dir is
 // not one.
 func listHuggingFaceCache(dir string) (names []string, err error) {
-	if hasInfo, err := exists(slashpath.Join(dir, "dataset_info.json")); !hasInfo {
-		return nil, err
+	hasInfo, err := disk.Exists(slashpath.Join(dir, "dataset_info.json"))
+	hasManifest := false
+	if hasInfo {
+		hasManifest, err = disk.Exists(slashpath.Join(dir, manifest.Name))
 	}
-	if hasManifest, err := exists(slashpath.Join(dir, manifest.Name)); hasManifest || err != nil {
-		return nil, err
+	if err != nil {
+		return nil, fmt.Errorf("shards: %w", err)
+	}
+	if !hasInfo || hasManifest {
+		return nil, nil
 	}
 	all, err := os.ReadDir(dir)
 	if err != nil {
@@ -110,15 +116,6 @@ func listHuggingFaceCache(dir string) (names []string, err error) {
 			"open one of them, such as '%s*.arrow', or choose one with Options.Split", dir, tables, slashpath.Join(dir, tables[0]))
 	}
 	return names, nil
-}
-
-// exists reports whether a local file exists.
-func exists(name string) (bool, error) {
-	_, err := os.Stat(name)
-	if fault.IsStorageFailure(err) {
-		return false, fmt.Errorf("shards: %w", err)
-	}
-	return err == nil, nil
 }
 
 // readJSONMembers reads a JSON object from file and calls member for each key. It does nothing if the file does not

@@ -104,7 +104,7 @@ func (k *tableFormat) lookUp(ctx context.Context, files []source.File, base stri
 			}
 			isSearched[root] = true
 			log, err := source.List(ctx, root+k.logDir) // most directories have no log
-			if k.recognizes(log) || k.isForbiddenLog(name, err) {
+			if k.recognizes(log) || k.isUnreadableLog(root, name, err) {
 				tables = append(tables, &lakehouseTable{dir: root, kind: k, log: log, logErr: err})
 				files = files[len(filesWithPrefix(files, root)):]
 				break
@@ -115,12 +115,17 @@ func (k *tableFormat) lookUp(ctx context.Context, files []source.File, base stri
 	return tables
 }
 
-// isForbiddenLog reports whether err shows that a local log of format k exists, but may not be read. A directory with a
-// common name such as metadata counts only if the name of the data file fits the format too.
-func (k *tableFormat) isForbiddenLog(dataName string, err error) bool {
+// isUnreadableLog reports whether err shows that root has a local log of format k, which may not be read or contains a
+// broken link. A directory with a common name such as metadata counts only if the name of the data file fits the format
+// too.
+func (k *tableFormat) isUnreadableLog(root, dataName string, err error) bool {
 	failed, ok := errors.AsType[*fs.PathError](err)
-	exists := ok && failed.Op != "stat"
-	return exists && errors.Is(err, fs.ErrPermission) && (k.isLog == nil || k.dataName().MatchString(dataName))
+	if !ok || k.isLog != nil && !k.dataName().MatchString(dataName) {
+		return false
+	}
+	isForbidden := failed.Op != "stat" && errors.Is(err, fs.ErrPermission)
+	isInsideLog := strings.HasPrefix(slashpath.Clean(failed.Path), slashpath.Clean(root+k.logDir)+"/")
+	return isForbidden || isInsideLog
 }
 
 // mayHaveWritten reports whether the named file in dir could be a data file of format k. A lookup in object storage

@@ -6,16 +6,17 @@ import (
 	"errors"
 	"fmt"
 	"image"
+	"io/fs"
 	"os"
 	"path/filepath"
 	"slices"
 	"strings"
-	"syscall"
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/cli"
 	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/input"
 	"github.com/shardfeed/shardfeed/internal/base/fault"
+	"github.com/shardfeed/shardfeed/internal/files/disk"
 	"github.com/shardfeed/shardfeed/internal/files/splitname"
 	"github.com/shardfeed/shardfeed/pipeline"
 	"github.com/shardfeed/shardfeed/sampler"
@@ -64,7 +65,7 @@ func (o *options) findSplits(ctx context.Context) (train dataSplit, tests []data
 	selectsSplit := chosen != "" && chosen != "*"
 	hasSelection := selectsSplit || o.input.Config != ""
 	trainDir := filepath.Join(o.data, "train")
-	hasTrainDir, err := exists(trainDir)
+	hasTrainDir, err := disk.Exists(trainDir)
 	if err != nil {
 		return train, nil, err
 	}
@@ -112,7 +113,7 @@ func (o *options) findSiblingTestSplits(ctx context.Context, split string) (test
 	if o.dataVersion <= 2 {
 		for i, name := range legacyTestDirs {
 			folder := filepath.Join(o.data, name)
-			isPresent, err := exists(folder)
+			isPresent, err := disk.Exists(folder)
 			if err != nil {
 				return nil, err
 			}
@@ -123,8 +124,13 @@ func (o *options) findSiblingTestSplits(ctx context.Context, split string) (test
 		return tests, nil
 	}
 	entries, err := os.ReadDir(o.data)
-	if err != nil {
-		return nil, fmt.Errorf("cannot look for a test split: %w; to train without one, pass the directory train itself to --data", err)
+	if errors.Is(err, fs.ErrPermission) {
+		if os.Getenv(startTimeEnv) == "" { // skip in ranks whose parent process has already warned
+			cli.Logf("warning: training without a test split, because none can be looked for: %v", err)
+		}
+		return nil, nil
+	} else if err != nil {
+		return nil, fmt.Errorf("cannot look for a test split: %w; to train without one, pass --data %s", err, filepath.Join(o.data, "train"))
 	}
 	for _, name := range testSplits {
 		var folders []string
@@ -286,13 +292,4 @@ func imageSizeAt(ctx context.Context, table *shards.Table, row int, upright bool
 	}
 	defer b.Release()
 	return files.Decoder{Upright: upright}.Size(b.Column("image").Data)
-}
-
-// exists reports whether a local file or directory exists.
-func exists(path string) (bool, error) {
-	_, err := os.Stat(path)
-	if fault.IsStorageFailure(err) && !fault.Is(err, syscall.ENAMETOOLONG) { // a long URL or pattern is no local path
-		return false, err
-	}
-	return err == nil, nil
 }
