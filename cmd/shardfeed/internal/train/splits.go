@@ -110,25 +110,18 @@ func (o *options) tryOpenWithoutSplit(ctx context.Context) error {
 // findSiblingTestSplits returns the candidate test splits located next to the "train" directory, in order of
 // preference. split is the value of --split.
 func (o *options) findSiblingTestSplits(ctx context.Context, split string) (tests []dataSplit, err error) {
-	if o.dataVersion <= 2 {
-		for i, name := range legacyTestDirs {
-			folder := filepath.Join(o.data, name)
-			isPresent, err := disk.Exists(folder)
-			if err != nil {
-				return nil, err
-			}
-			if isPresent && (i < 2 || o.dataVersion == 2) {
-				tests = append(tests, dataSplit{folder, split})
-			}
-		}
-		return tests, nil
+	switch {
+	case o.dataVersion < 2:
+		return o.findTestDirs(legacyTestDirs[:2], split)
+	case o.dataVersion == 2:
+		return o.findTestDirs(legacyTestDirs, split)
 	}
 	entries, err := os.ReadDir(o.data)
 	if errors.Is(err, fs.ErrPermission) {
 		if os.Getenv(startTimeEnv) == "" { // skip in ranks whose parent process has already warned
-			cli.Logf("warning: training without a test split, because none can be looked for: %v", err)
+			cli.Logf("warning: a test split is found only if it is named %s: %v", strings.Join(legacyTestDirs, ", "), err)
 		}
-		return nil, nil
+		return o.findTestDirs(legacyTestDirs, split)
 	} else if err != nil {
 		return nil, fmt.Errorf("cannot look for a test split: %w; to train without one, pass --data %s", err, filepath.Join(o.data, "train"))
 	}
@@ -155,6 +148,21 @@ func (o *options) findSiblingTestSplits(ctx context.Context, split string) (test
 		}
 		if found, ok := errors.AsType[*shards.SplitError](err); ok && found.Splits[name] != "" {
 			tests = append(tests, dataSplit{o.data, name})
+		}
+	}
+	return tests, nil
+}
+
+// findTestDirs returns a test split for each of the named directories that exists next to the "train" directory.
+func (o *options) findTestDirs(names []string, split string) (tests []dataSplit, err error) {
+	for _, name := range names {
+		folder := filepath.Join(o.data, name)
+		isPresent, err := disk.Exists(folder)
+		if err != nil {
+			return nil, err
+		}
+		if isPresent {
+			tests = append(tests, dataSplit{folder, split})
 		}
 	}
 	return tests, nil
