@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import sys
+from contextlib import AbstractContextManager, nullcontext
 from typing import Any
 
 
@@ -20,6 +21,16 @@ def is_cuda_in_use() -> bool:
     """Report whether this process has initialized CUDA through torch."""
     cuda = getattr(sys.modules.get("torch"), "cuda", None)
     return cuda is not None and bool(cuda.is_initialized())
+
+
+def current_gpu() -> int | None:
+    """Return this thread's current GPU, or None if the program has not initialized CUDA, and so has chosen none."""
+    return int(sys.modules["torch"].cuda.current_device()) if is_cuda_in_use() else None
+
+
+def using_gpu(gpu: int | None) -> AbstractContextManager[object]:
+    """Return a context that makes a result of current_gpu the current GPU of any thread."""
+    return nullcontext() if gpu is None else sys.modules["torch"].cuda.device(gpu)
 
 
 def is_forked_from_cuda() -> bool:

@@ -12,8 +12,10 @@ therefore still int16 in the batch. prepadded.py warns if the rows of a bucket a
 
 device.py moves batches to pinned memory or to a device. For a GPU, a background thread copies the next batch while the
 training loop uses the current one (ahead.py). The thread finds the tensors in nested containers (containers.py), copies
-them into pinned memory (memory.py), and uploads them on a dedicated CUDA stream. The training loop's CUDA stream waits
-for that upload. A DataLoader copies in the same way, but its fetchers decide when (transfer.py).
+them into pinned memory (memory.py), and uploads them on a dedicated CUDA stream (gpu.py). The training loop's CUDA
+stream waits for that upload. Whatever remains is then moved as for any other device (moving.py), including tensors in
+attributes (attributes.py). A DataLoader copies in the same way, but its fetchers decide when (transfer.py). After
+Ctrl-C, the copy is repeated (interruption.py).
 
 Tensors of similar size share one allocation, so that a single transfer moves all of them. Tensors of very different
 sizes do not, because a tensor keeps its whole allocation alive. In a batch with 38 MB of images, 2 KB of labels and 2

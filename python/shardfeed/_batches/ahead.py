@@ -11,8 +11,10 @@ from __future__ import annotations
 
 import itertools
 from collections.abc import Callable, Iterator
-from typing import TYPE_CHECKING, TypeVar
+from functools import partial
+from typing import TYPE_CHECKING, Any, TypeVar
 
+from .interruption import Interruption, retry
 from .step import Step
 
 if TYPE_CHECKING:
@@ -30,7 +32,8 @@ def ahead(
 ) -> Iterator[tuple[Step, _Result]]:
     """Yield (step, function(batch)) for each batch, running the function on a background thread.
 
-    The next batch is submitted early only if next_is_ready reports that fetching it will not block.
+    The next batch is submitted early only if next_is_ready reports that fetching it will not block. After Ctrl-C,
+    an Interruption is yielded in place of the result.
     """
     # Each next(submitted) fetches one batch, submits it, and returns its step and its future.
     submitted = map(lambda item: (item[0], thread.submit(function, item[1])), batches)
@@ -39,6 +42,7 @@ def ahead(
         while pending is not None:
             step, future = pending
             try:
+                yield from retry(future.exception, partial(_with_step, step))  # waits for the function
                 result = future.result()
             finally:
                 # A failed future would form a reference cycle with its traceback, which would keep the workers alive.
@@ -54,6 +58,24 @@ def ahead(
             del step, result  # Release the memory so that the next batch can reuse it.
             if pending is None:  # The next batch was not submitted early.
                 pending = next(submitted, None)
+
+
+def each(
+    function: Callable[[Any], Any], batches: Iterator[tuple[Step, Any]], next_is_ready: object = None
+) -> Iterator[tuple[Step, Any]]:
+    """Like ahead, but run the function on the training loop's thread, when the loop asks for the batch."""
+    try:
+        for step, batch in batches:
+            if type(batch) is not Interruption:
+                batch = yield from retry(partial(function, batch), partial(_with_step, step))
+            yield step, batch
+            del batch  # Release the memory so that the next batch can reuse it.
+    finally:
+        del batches  # The traceback of an error would otherwise keep the background thread of ahead alive.
+
+
+def _with_step(step: Step, interruption: Interruption) -> tuple[Step, Interruption]:
+    return step, interruption
 
 
 class Lookahead:

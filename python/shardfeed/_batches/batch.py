@@ -1,10 +1,9 @@
 from __future__ import annotations
 
-from collections.abc import MutableMapping
-from typing import Any, Callable, Dict, List, Optional, Sequence
+from typing import Any, Dict, List, Optional, Sequence
 
-from .containers import map_leaves
 from .dropped import DroppedRow
+from .moving import BatchMove
 from .origins import OFF, Origin, Origins
 
 
@@ -22,6 +21,7 @@ class Batch(Dict[str, Any]):
     dropped: Sequence[DroppedRow] = ()
     """With Loader(drop_bad=True), the (sample, error) of each bad row that was left out of this batch."""
 
+    _cpu_attributes = ("sources", "dropped", "_origins", "_samples")  # moving a batch leaves these where they are
     _origins: Any = None  # Origins, or what the program has assigned
     _samples: Any = None
     _tensors = False  # whether samples has yet to make a tensor of _samples
@@ -59,17 +59,6 @@ class Batch(Dict[str, Any]):
 
     def to(self, device: Any, non_blocking: bool = False) -> "Batch":
         """Return a batch with the tensors on the device."""
-        moved = self.copy()
-        for name, value in self.items():
-            moved[name] = apply(lambda tensor: tensor.to(device, non_blocking=non_blocking), value, "to")
+        move = BatchMove(device, call_to=lambda value: value.to(device, non_blocking=non_blocking))
+        moved: Batch = move.run(self.copy())
         return moved
-
-
-def apply(function: Callable[[Any], Any], value: Any, method: str) -> Any:
-    """Apply a function to all that has the method, also within sequences, mappings and dataclasses."""
-
-    def is_leaf(item: Any) -> bool:
-        # The method of a mapping, such as BatchEncoding.to, may change it in place or miss nested values.
-        return hasattr(item, method) and not isinstance(item, MutableMapping)
-
-    return map_leaves(lambda leaf: function(leaf) if hasattr(leaf, method) else leaf, value, is_leaf)

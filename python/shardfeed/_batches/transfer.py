@@ -7,7 +7,9 @@ from collections.abc import Callable
 from functools import partial
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from .device import GpuCopier, _to, pin, pin_thread
+from .device import _to, pin, pin_thread
+from .gpu import GpuCopier
+from .moving import MoveHistory
 
 if TYPE_CHECKING:
     from concurrent.futures import ThreadPoolExecutor
@@ -32,13 +34,13 @@ class Transfer(NamedTuple):
         return self.finish(self.start(batch))
 
 
-def new_transfer(device: torch.device | None, pin_memory: bool) -> Transfer | None:
+def new_transfer(device: torch.device | None, pin_memory: bool, history: MoveHistory) -> Transfer | None:
     """Return the Transfer for a new iteration, or None if batches stay where they are. This may initialize CUDA."""
     if device is not None and device.type == "cuda":
-        copier = GpuCopier(device)  # always copies through pinned memory
+        copier = GpuCopier(device, history)  # always copies through pinned memory
         # GPU memory is scarce, so copy only one batch ahead, however many the workers have finished.
         return Transfer(copier.start, copier.finish, copier.new_thread, max_started=2)
     pinning = Transfer(start=pin, new_thread=pin_thread) if pin_memory else None
     if device is None:
         return pinning
-    return (pinning or Transfer())._replace(finish=partial(_to, device=device))
+    return (pinning or Transfer())._replace(finish=partial(_to, device=device, history=history))

@@ -12,7 +12,9 @@ from typing import Any
 import torch
 from torch.utils.data import IterableDataset
 
+from .._base.devices import current_gpu, using_gpu
 from .._base.hints import Collated, Index
+from .._batches.interruption import retry
 from .._frameworks import resumes
 from .._random.seeds import torch_seed
 from .._random.threads import owns_generators
@@ -66,7 +68,8 @@ def batches(loader: TorchLoader, position: Position, start: int, count: int | No
             # The key is the same as in an ordinary loop that calls set_epoch: see batch_seeds.py.
             yield BatchTask(number, indices, fingerprint(indices), batch_key(seed, epoch, 0, shard, number_in_epoch))
 
-    fetched = _fetch(loader, position, tasks(), seed, before_delivery=lambda: changes.note_batch(*places.popleft()))
+    gpu = current_gpu()  # another thread may read the batches, and its current GPU would be 0
+    fetched = _fetch(loader, position, tasks(), seed, gpu, lambda: changes.note_batch(*places.popleft()))
     delivered = deliver(fetched, times, partial(_check_request, loader, position))
     return NumberedBatchIterator(delivered, position.lifetime, count, lengths)
 
@@ -116,14 +119,20 @@ def _next_compact_batch(indices: Iterator[Index]) -> Index:
 
 
 def _fetch(
-    loader: TorchLoader, position: Position, tasks: Iterator[BatchTask], seed: int, before_delivery: Callable[[], None]
+    loader: TorchLoader,
+    position: Position,
+    tasks: Iterator[BatchTask],
+    seed: int,
+    gpu: int | None,
+    before_delivery: Callable[[], None],
 ) -> Generator[Collated, None, None]:
     """Start the loader's workers, if any, and yield one batch per task."""
     times = position.times
     times.runs_code = True
     position.save_check.note_numbered_batches()
     resumes.note_numbered_batches(times)
-    fetcher = _start_fetcher(loader, position, seed)
+    with using_gpu(gpu):
+        fetcher = _start_fetcher(loader, position, seed)
     try:
         fetcher.begin(_NumberedIteration(tasks))
         is_first = True
@@ -134,7 +143,11 @@ def _fetch(
                 times.schedule_reports(position, stats_label(loader.dataset), ranks.rank_and_world_size()[0], stats)
             is_first = False
             before_delivery()
-            yield fetcher.unpack(check_bad_rows(position, result) if result.skipped else result)
+            if result.skipped:
+                result = check_bad_rows(position, result)
+            if result.failure is not None:
+                fetcher.unpack(result)  # raises the error, which must end the iteration even if it is Ctrl-C
+            yield (yield from retry(partial(fetcher.unpack, result)))
             del result  # lets the batch buffer be reused
     finally:
         fetcher.close()

@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-import functools
+from collections.abc import MutableMapping
 from typing import TYPE_CHECKING
 
 import numpy
 
 from .._base.warning import warn
-from .._batches.batch import apply
+from .._batches.containers import has_method, map_leaves
 
 if TYPE_CHECKING:
     from numpy.typing import ArrayLike
@@ -17,10 +17,18 @@ if TYPE_CHECKING:
 def to_jax(batch: object) -> object:
     """Convert the NumPy arrays in `batch` to JAX arrays. A dict is modified in place."""
     if not isinstance(batch, dict):
-        return apply(functools.partial(_jax_array, "the batch"), batch, "__array__")
+        return _convert_arrays("the batch", batch)
     for name, value in batch.items():
-        batch[name] = apply(functools.partial(_jax_array, f"column {name!r}"), value, "__array__")
+        batch[name] = _convert_arrays(f"column {name!r}", value)
     return batch
+
+
+def _convert_arrays(name: str, value: object) -> object:
+    return map_leaves(lambda leaf: _jax_array(name, leaf) if _is_array(leaf) else leaf, value, _is_array)
+
+
+def _is_array(value: object) -> bool:
+    return has_method(value, "__array__") and not isinstance(value, MutableMapping)
 
 
 def _jax_array(name: str, array: ArrayLike) -> object:

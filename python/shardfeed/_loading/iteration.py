@@ -5,7 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from .._batches.batch import Batch, apply
+from .._batches.batch import Batch
+from .._batches.moving import BatchMove, MoveHistory
 from .._batches.step import Step
 from .._frameworks import ActiveIteration
 from .._running.stats import Times
@@ -38,7 +39,11 @@ def restore_epoch(step: Step, batch: object, epoch: int) -> Step:
 
 
 def collate_and_move(
-    collate_fn: Callable[[object], object] | None, device: torch.device | None, times: Times, batch: object
+    collate_fn: Callable[[object], object] | None,
+    device: torch.device | None,
+    history: MoveHistory,
+    times: Times,
+    batch: object,
 ) -> object:
     """Apply collate_fn to a batch read from files, and move the result to the device that Accelerate chose.
 
@@ -51,7 +56,7 @@ def collate_and_move(
             advise_collate_rows(error)  # adds a hint if collate_fn expected a list of rows
             raise
     if device is not None:
-        batch = apply(lambda value: value.to(device), batch, "to")  # visits each nested value that has a `to` method
+        batch = BatchMove(device, history).run(batch)
     return batch
 
 

@@ -5,17 +5,19 @@ import zlib
 from contextlib import closing
 from copy import copy
 from functools import partial
-from itertools import islice
 from typing import TYPE_CHECKING, Any, Callable, Dict, Generator, Iterable, Iterator, List, Literal, Mapping, NoReturn, Optional, Sequence, Tuple, TypeVar, Union
 
 from .. import _frameworks
 from .._batches.ahead import Lookahead
-from .._batches.device import each, mover
+from .._batches.device import each, mover, on_gpu
 from .._batches.dropped import DroppedRow
+from .._batches.interruption import Interruption, first_batches
+from .._batches.moving import MoveHistory
 from .._batches.origins import OFF, Origin
 from .._batches.step import Step
 from .._data.source import Source
 from .._data.summary import summary
+from .._base.devices import current_gpu
 from .._base.forks import cached_property
 from .._frameworks import strategies
 from .._options.checks import integer, seconds
@@ -309,7 +311,8 @@ class Loader:
 
     def __iter__(self) -> Iterator[Any]:
         _frameworks.install()  # Lightning calls this before it shards, also on a Loader from a pickle
-        loop = ClosableIterator(self._followed_pass() if self._count is None else self._counted_pass(self._count), self._reader.lifetime)
+        gpu = current_gpu()
+        loop = ClosableIterator(self._followed_pass(gpu) if self._count is None else self._counted_pass(self._count, gpu), self._reader.lifetime)
         self._position.save_check.note_iterator(loop)
         return loop
 
@@ -335,7 +338,7 @@ class Loader:
             self._own,
             self._position,
             self._times,
-            move=self._mover,
+            move=on_gpu(self._mover, current_gpu()),
             collate=self._batch_finisher(),
             note_step=partial(setattr, self, "_step"),
             has_deferred_skip=lambda: self._count is not None and bool(self._count.skip or self._count.skipped),
@@ -350,7 +353,7 @@ class Loader:
         epoch, skip = integer("epoch", epoch, 0), integer("skip", skip, 0)
         if epoch and is_endless(self._reader):
             raise ValueError(f"Invalid epoch {epoch}: an endless Stream has only epoch 0. Create the Stream with length=n for epochs of n rows, or call epoch(0, skip=n) to start after n batches.")
-        return ClosableIterator(self._pass((epoch, skip)), self._reader.lifetime)
+        return ClosableIterator(self._pass((epoch, skip), current_gpu()), self._reader.lifetime)
 
     def skip(self, batches: int) -> None:
         """Leave out the next batches, as after a loss spike. All ranks call this. The state follows.
@@ -393,7 +396,7 @@ class Loader:
     def __repr__(self) -> str:
         return summary(self, lambda: status.repr_parts(self, self.batch_size, self._reader, self._position))
 
-    def _counted_pass(self, count: counting.Count) -> Generator[Any, None, None]:
+    def _counted_pass(self, count: counting.Count, gpu: Optional[int]) -> Generator[Any, None, None]:
         """Yield what a program that has resumed by its own count takes for the rest of an epoch."""
         self._locate()
         position, reader = self._position, self._reader
@@ -401,7 +404,7 @@ class Loader:
             self._count = None
             if count.asked:
                 position.set_epoch(0)
-            yield from self._followed_pass()
+            yield from self._followed_pass(gpu)
             return
         parts = count.plan_iteration(position, reader)
         self._informed = True
@@ -414,8 +417,11 @@ class Loader:
             shift = count.shift
             position.move_to(epoch, batches.start, reader)
             limit = len(batches) if batches.stop < reader.table["batches"] else None
-            with closing(self._followed_pass()) as whole:
-                for batch in islice(whole, limit):
+            with closing(self._followed_pass(gpu)) as whole:
+                for batch in first_batches(whole, limit):
+                    if type(batch) is Interruption:
+                        yield batch
+                        continue
                     left -= 1
                     if count.shift and position.owner is not None:
                         self.end_of_dataloader = position.owner.end_of_dataloader = left == 0
@@ -425,34 +431,39 @@ class Loader:
                         parts = counting.split_by_epoch(*position.start(reader)[:2], left, reader.table["batches"])
                         break
 
-    def _followed_pass(self) -> Generator[Any, None, None]:
+    def _followed_pass(self, gpu: Optional[int]) -> Generator[Any, None, None]:
         """Yield the batches from the position to the end of its epoch, without those that the loop skips."""
         goes_on = True
         while goes_on:
-            goes_on = yield from self._pass(None)
+            goes_on = yield from self._pass(None, gpu)
 
-    def _pass(self, named: Optional[Tuple[int, int]]) -> Generator[Any, None, bool]:
+    def _pass(self, named: Optional[Tuple[int, int]], gpu: Optional[int]) -> Generator[Any, None, bool]:
         """Yield the batches from an epoch and batch, or from the position, which then follows the loop.
 
         Return True if skip has ended the pass, and the loop is to go on later in the same epoch.
         """
         try:
-            return (yield from self._timed_pass(named, self._times.begin_iteration()))
+            return (yield from self._timed_pass(named, gpu, self._times.begin_iteration()))
         finally:
             self._times.end_wait()  # after an error
 
-    def _timed_pass(self, named: Optional[Tuple[int, int]], asked: float) -> Generator[Any, None, bool]:
+    def _timed_pass(self, named: Optional[Tuple[int, int]], gpu: Optional[int], asked: float) -> Generator[Any, None, bool]:
         given = None
         epoch, skip, steps, active, claim = self._begin_pass(named)
         reader, position, times = self._reader, self._position, self._times
         seed_epoch = epoch if named else self._epoch_of_seeds(epoch)
         batches, next_is_ready = self._batches_of_pass(epoch, skip, steps, seed_epoch, reads_ahead=not named)
-        finish = self._batch_finisher()
+        move, finish = on_gpu(self._mover, gpu), self._batch_finisher()
         checked = self._checked
         shows_stats = should_print_stats()
         name = status.display_name(reader)
         with active, closing(batches), position.track_iteration(claim, reader):
-            for step, batch in batches if self._mover is None else self._mover(batches, next_is_ready):
+            for step, batch in batches if move is None else move(batches, next_is_ready):
+                if type(batch) is Interruption:
+                    times.end_wait()
+                    yield batch
+                    asked = times.record_request(None)
+                    continue
                 if seed_epoch != epoch:
                     step = iteration.restore_epoch(step, batch, epoch)
                 if finish is not None:
@@ -567,7 +578,11 @@ class Loader:
             collate = partial(iteration.collate_unless_empty, collate)
         if collate is None and self._device_after_collate is None:
             return None
-        return partial(iteration.collate_and_move, collate, self._device_after_collate, self._times)
+        return partial(iteration.collate_and_move, collate, self._device_after_collate, self._moves_after_collate, self._times)
+
+    @cached_property
+    def _moves_after_collate(self) -> MoveHistory:
+        return MoveHistory()
 
     def _note_step(self, step: Step, active: _frameworks.ActiveIteration, claim: Optional[IterationProgress]) -> None:
         """Note that the loop gets a step. Without a claim, the position doesn't move."""

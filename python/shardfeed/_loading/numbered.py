@@ -8,6 +8,7 @@ from contextlib import closing
 from functools import partial
 from typing import Any, NamedTuple, TypeVar
 
+from .._batches.interruption import Interruption
 from .._batches.step import Step
 from .._frameworks import resumes
 from .._random.seeds import keeping_seeds, seeder
@@ -159,6 +160,9 @@ def _move_and_collate(
     resumes.note_numbered_batches(times)
     with closing(raw_batches):
         for step, batch in raw_batches if parts.move is None else parts.move(raw_batches, next_is_ready):
+            if type(batch) is Interruption:
+                yield batch
+                continue
             parts.note_step(step)
             changes.note_batch(step.epoch, step.number)
             if times.batches == 0 and should_print_stats():

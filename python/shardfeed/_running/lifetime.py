@@ -14,6 +14,7 @@ from threading import get_ident
 from typing import Any, NamedTuple, TypeVar
 
 from .._base.forks import after_fork
+from .._batches.interruption import Interruption
 
 _T = TypeVar("_T")
 
@@ -152,14 +153,20 @@ class ClosableIterator(Generator[Any, None, None]):
         if profiler is not None and getattr(profiler, "_is_profiler_enabled", False):
             # Profile viewers recognize data loading by the prefix of this name.
             with profiler.record_function(f"enumerate(DataLoader)#shardfeed.{self._lifetime._name}.__next__"):
-                return self._lifetime.run(self._batches.__next__)
-        return self._lifetime.run(self._batches.__next__)
+                return self._advance(self._batches.__next__)
+        return self._advance(self._batches.__next__)
 
     def send(self, value: None) -> Any:
-        return self._lifetime.run(lambda: self._batches.send(value))
+        return self._advance(lambda: self._batches.send(value))
 
     def throw(self, *error: Any) -> Any:
-        return self._lifetime.run(lambda: self._batches.throw(*error))
+        return self._advance(lambda: self._batches.throw(*error))
+
+    def _advance(self, resume_generator: Callable[[], Any]) -> Any:
+        batch = self._lifetime.run(resume_generator)
+        if type(batch) is Interruption:
+            raise batch.take_error()
+        return batch
 
     def close(self) -> None:
         """Close the underlying generator. This does not raise if the loader is already closed."""

@@ -115,7 +115,8 @@ def test_each_batch_needs_one_upload_and_one_stream_wait(tmp_path):
     numpy.savez(tmp_path / "wide.npz", **columns)
     before = RUNTIME.uploads, RUNTIME.stream_waits, RUNTIME.host_waits
     batches = list(Loader(tmp_path / "wide.npz", 7, device="cuda"))
-    assert (RUNTIME.uploads, RUNTIME.stream_waits, RUNTIME.host_waits) == (before[0] + 5, before[1] + 5, before[2])
+    assert (RUNTIME.uploads, RUNTIME.stream_waits) == (before[0] + 5, before[1] + 5)
+    assert RUNTIME.host_waits <= before[2] + 2  # only once the loop is three batches ahead of the GPU
     for batch in batches:
         assert all(batch[name].tolist() == column[batch.samples].tolist() for name, column in columns.items())
     pinned = next(iter(Loader(tmp_path / "wide.npz", 7, pin_memory=True)))

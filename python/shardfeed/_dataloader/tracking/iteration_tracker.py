@@ -34,6 +34,7 @@ class IterationTracker:
         self.iterator: Callable[[], object] = lambda: None  # a weak reference to the current iteration's iterator
         self.calls = 0  # the number of next() calls that were logged, in all iterations
         self._calls_received: int | None = None  # those that have reached the training loop; None means all of them
+        self._is_last_call_interrupted = False  # whether Ctrl-C has kept its batch from the training loop
         self._expects_prefetching = False  # whether the next iteration to begin is Accelerate's
         self._rewind_log = RewindLog()
         self._previous: _PreviousIteration | None = None  # becomes current again if the newest iteration is only a peek
@@ -41,8 +42,10 @@ class IterationTracker:
 
     @property
     def calls_ahead(self) -> int:
-        """The number of next() calls by which Accelerate's prefetching is ahead of the training loop."""
-        return 0 if self._calls_received is None else self.calls - self._calls_received
+        """The number of next() calls that the training loop has not received, as when Accelerate prefetches."""
+        if self._calls_received is None:
+            return int(self._is_last_call_interrupted)
+        return self.calls - self._calls_received
 
     def expect_prefetching(self) -> None:
         """Record that a framework will prefetch from the next iterator.
@@ -65,6 +68,7 @@ class IterationTracker:
         self.iterator = weakref.ref(iterator)
         self._calls_received = self.calls if self._expects_prefetching else None
         self._expects_prefetching = False
+        self._is_last_call_interrupted = False
 
     def log_next_call(self, iterator: object, record: Record, progress: Progress, at_end: bool = False) -> None:
         """Log a call to next(iterator), so that state_dict can rewind to the position before it.
@@ -79,6 +83,11 @@ class IterationTracker:
             self._calls_received = None
         self._rewind_log.add(record, progress, at_end)
         self.calls += 1
+        self._is_last_call_interrupted = False
+
+    def set_last_call_interrupted(self, is_interrupted: bool) -> None:
+        """Record whether Ctrl-C has kept the batch of the last logged call from the training loop."""
+        self._is_last_call_interrupted = is_interrupted
 
     def set_calls_ahead(self, calls: int) -> None:
         """Record that a framework's prefetching is `calls` next() calls ahead of the training loop."""
@@ -96,6 +105,7 @@ class IterationTracker:
         """Reset the current iteration and the log of next() calls."""
         self.current = None
         self._calls_received = None
+        self._is_last_call_interrupted = False
         self._rewind_log.clear()
 
     def progress_at(self, back: int) -> tuple[Record, Progress]:

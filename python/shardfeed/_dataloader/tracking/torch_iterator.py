@@ -80,7 +80,8 @@ def torch_iterator_if_needed(loader: TorchLoader, position: Position) -> TorchIt
         )
         position.discard_loaded_state()
     position.tracking_advice = advice
-    transfer = new_transfer(position.device, pin_memory=False)  # PyTorch's iterator implements pin_memory itself
+    # PyTorch's iterator implements pin_memory itself.
+    transfer = new_transfer(position.device, pin_memory=False, history=position.moves)
     iterator: TorchIterator
     if loader.num_workers == 0:
         iterator = dataloader._SingleProcessDataLoaderIter(loader)
@@ -95,18 +96,29 @@ class _DeviceIterator:
     def __init__(self, iterator: TorchIterator, transfer: Transfer) -> None:
         self._iterator = iterator
         self._transfer = transfer
+        self._interrupted: list[object] = []  # the batch whose copy Ctrl-C has interrupted, if any
 
     def __iter__(self) -> _DeviceIterator:
         return self
 
     def __next__(self) -> Any:
-        return self._transfer.run(next(self._iterator))
+        batch = self._interrupted.pop() if self._interrupted else next(self._iterator)
+        try:
+            return self._transfer.run(batch)
+        except KeyboardInterrupt:
+            self._interrupted.append(batch)
+            raise
+
+    def _reset(self, loader: Any, first_iter: bool = False) -> None:
+        """Start the next epoch. PyTorch calls this method when workers are persistent."""
+        self._interrupted.clear()
+        self._iterator._reset(loader, first_iter)
 
     def __len__(self) -> int:
         return len(self._iterator)
 
     def __getattr__(self, name: str) -> Any:
-        """Forward other attributes, such as _reset, which PyTorch calls if the workers are persistent."""
+        """Forward other attributes to PyTorch's iterator."""
         return getattr(object.__getattribute__(self, "_iterator"), name)
 
 

@@ -8,6 +8,7 @@ from contextlib import closing
 from typing import Any
 
 from ..._base.warning import warn
+from ..._batches.interruption import Interruption
 from ..._options.checks import integer
 from ..lifetime import Lifetime, ClosableIterator
 from ..stats import Times
@@ -60,6 +61,11 @@ def deliver(
         with closing(batches):
             before_fetch()
             for batch in batches:
+                if type(batch) is Interruption:
+                    times.end_wait()
+                    yield batch
+                    asked_at = times.record_request(None)
+                    continue
                 delivered_at = times.record_delivery(asked_at, is_first)
                 is_first = False
                 yield batch
