@@ -250,6 +250,27 @@ func TestBusyWorkersDoNotStarveConsumer(t *testing.T) {
 	}
 }
 
+func TestDefaultWorkersAreTheRanksShare(t *testing.T) {
+	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(0))
+	for _, c := range []struct{ maxProcs, localRanks, want int }{
+		{64, 0, 64}, {64, 1, 64}, {64, 8, 8}, {64, 32, 4}, {8, 8, 4}, {2, 8, 2},
+	} {
+		t.Run(fmt.Sprintf("%+v", c), func(t *testing.T) {
+			runtime.GOMAXPROCS(c.maxProcs)
+			t.Setenv("GOMAXPROCS", fmt.Sprint(c.maxProcs))
+			if c.localRanks > 0 {
+				t.Setenv("RANK", "0")
+				t.Setenv("LOCAL_RANK", "0")
+				t.Setenv("WORLD_SIZE", "64")
+				t.Setenv("LOCAL_WORLD_SIZE", fmt.Sprint(c.localRanks))
+			}
+			if got := loader.New(planWithSteps(1), new(fakeFetcher).fetch, loader.Config{}).Config().Workers; got != c.want {
+				t.Errorf("got %d workers, want %d", got, c.want)
+			}
+		})
+	}
+}
+
 // The default prefetch depth is twice the number of workers. It grows if the consumer has to wait even though fetches
 // are fast.
 func TestDefaultPrefetch(t *testing.T) {

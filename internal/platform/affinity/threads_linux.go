@@ -2,19 +2,34 @@ package affinity
 
 import (
 	"errors"
+	"math/bits"
 	"os"
 	"strconv"
-
-	"golang.org/x/sys/unix"
+	"syscall"
+	"unsafe"
 )
 
+// A cpuMask has one bit for each CPU, as the kernel's cpu_set_t does. This file makes the system calls itself, because
+// package loader must not depend on golang.org/x/sys.
+type cpuMask [maxCPUs / bits.UintSize]uint
+
+const maxCPUs = 1024
+
+// call passes the mask to sched_getaffinity or sched_setaffinity for the given thread.
+func (m *cpuMask) call(number uintptr, thread int) error {
+	if _, _, errno := syscall.RawSyscall(number, uintptr(thread), unsafe.Sizeof(*m), uintptr(unsafe.Pointer(m))); errno != 0 {
+		return errno
+	}
+	return nil
+}
+
 func processCPUs(pid int) (cpus CPUs) {
-	var set unix.CPUSet
-	if unix.SchedGetaffinity(pid, &set) != nil {
+	var mask cpuMask
+	if mask.call(syscall.SYS_SCHED_GETAFFINITY, pid) != nil {
 		return nil
 	}
-	for cpu, count := 0, set.Count(); len(cpus) < count; cpu++ {
-		if set.IsSet(cpu) {
+	for cpu := range maxCPUs {
+		if mask[cpu/bits.UintSize]&(1<<(cpu%bits.UintSize)) != 0 {
 			cpus = append(cpus, cpu)
 		}
 	}
@@ -25,9 +40,9 @@ func processCPUs(pid int) (cpus CPUs) {
 // syscall.AllThreadsSyscall does not work with cgo. A thread that is not bound yet may start another, so bindThreads
 // repeats until it finds no new thread.
 func bindThreads(cpus CPUs) error {
-	var set unix.CPUSet
+	var mask cpuMask
 	for _, cpu := range cpus {
-		set.Set(cpu)
+		mask[cpu/bits.UintSize] |= 1 << (cpu % bits.UintSize)
 	}
 	isBound := map[int]bool{}
 	for {
@@ -41,7 +56,7 @@ func bindThreads(cpus CPUs) error {
 			if err != nil || isBound[id] {
 				continue
 			}
-			if err := unix.SchedSetaffinity(id, &set); err != nil && !errors.Is(err, unix.ESRCH) { // ESRCH: the thread has exited
+			if err := mask.call(syscall.SYS_SCHED_SETAFFINITY, id); err != nil && !errors.Is(err, syscall.ESRCH) { // ESRCH: the thread has exited
 				return err
 			}
 			isBound[id] = true

@@ -2,7 +2,7 @@ package launchers
 
 import (
 	"cmp"
-	"net"
+	"net/netip"
 	"strconv"
 	"strings"
 )
@@ -75,16 +75,25 @@ func (e Env) LocalRanks() int {
 	if outer := e.Outer(); outer.Count("WORLD_SIZE") == size && outer.Count("LOCAL_WORLD_SIZE") > 0 {
 		return outer.Count("LOCAL_WORLD_SIZE")
 	}
-	if IsLoopback(cmp.Or(e.Get("SHARDFEED_ADDR"), net.JoinHostPort(strings.Trim(e.Get("MASTER_ADDR"), "[]"), "0"))) {
+	if IsLoopback(cmp.Or(e.Get("SHARDFEED_ADDR"), "["+strings.Trim(e.Get("MASTER_ADDR"), "[]")+"]:0")) {
 		return size
 	}
 	return 0
 }
 
 // IsLoopback reports whether the host in addr (host:port) is localhost or a loopback IP address.
+//
+// It avoids package net, which would make every program that imports package loader link to the C library.
 func IsLoopback(addr string) bool {
-	host, _, _ := net.SplitHostPort(addr)
-	return host == "localhost" || net.ParseIP(host).IsLoopback()
+	host, port, ok := strings.Cut(addr, ":")
+	if inBrackets, hasBrackets := strings.CutPrefix(addr, "["); hasBrackets {
+		host, port, ok = strings.Cut(inBrackets, "]:")
+	}
+	if !ok || strings.ContainsAny(port, ":[]") {
+		return false
+	}
+	ip, err := netip.ParseAddr(host)
+	return host == "localhost" || err == nil && ip.Zone() == "" && ip.IsLoopback()
 }
 
 // tasksOnNode returns the task count for the given node index from a Slurm tasks-per-node list, in which "2(x3),1"

@@ -1,6 +1,8 @@
 package launchers
 
 import (
+	"fmt"
+	"net"
 	"strconv"
 	"strings"
 	"testing"
@@ -46,6 +48,19 @@ func TestTasksOnNode(t *testing.T) {
 	for node, want := range []string{"2", "2", "2", "1", "4", ""} {
 		if got := tasksOnNode("2(x3),1,4", strconv.Itoa(node)); got != want {
 			t.Errorf("node %d has %q tasks, want %q", node, got, want)
+		}
+	}
+}
+
+func TestIsLoopbackMatchesPackageNet(t *testing.T) {
+	hosts := []string{"", "localhost", "localhost.example", "127.0.0.1", "127.9.9.9", "0.0.0.0", "10.0.0.1", "::1", "::", "::1%lo", "::ffff:127.0.0.1"}
+	for _, host := range hosts {
+		for _, form := range []string{"%s", "%s:", "%s:80", "%s:http", "%s:80:80", "[%s]", "[%s]:80", "[%s]:80:80", "[%s:80", "%s]:80", "[[%s]]:80"} {
+			addr := fmt.Sprintf(form, host)
+			parsed, _, _ := net.SplitHostPort(addr)
+			if want := parsed == "localhost" || net.ParseIP(parsed).IsLoopback(); IsLoopback(addr) != want {
+				t.Errorf("IsLoopback(%q) = %v, want %v", addr, !want, want)
+			}
 		}
 	}
 }
