@@ -17,6 +17,7 @@ export SHARDFEED_TOKEN=$(head -c 16 /dev/urandom | base64)
 
 # Set --cpus-per-task above to a node's CPUs divided by its GPUs; the default is one.
 # Some versions of srun do not inherit the option from sbatch.
-srun --cpus-per-task="$SLURM_CPUS_PER_TASK" \
+# Slurm's own binding alternates between sockets, which puts half of the ranks far from their GPU.
+srun --cpus-per-task="$SLURM_CPUS_PER_TASK" --cpu-bind=none \
 	shardfeed train --device cuda --data shards --checkpoint runs/a --resume &
 wait $!

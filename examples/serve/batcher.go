@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -32,8 +33,9 @@ type answer struct {
 	err    error
 }
 
-// answerRequests sends exactly one answer to each request, until the channel is closed.
-func answerRequests(requests <-chan request, device pinned.Device, predict model) error {
+// answerRequests sends exactly one answer to each request, until the channel is closed. If the device fails, it calls
+// shutDown, and later returns the cause.
+func answerRequests(requests <-chan request, device pinned.Device, predict model, shutDown func()) error {
 	// Each loop over the Feeder yields only the current batch. An error then fails that batch, and not the server.
 	var current []request
 	oneBatch := func(context.Context, int, int, int) iter.Seq2[*batch.Batch, error] {
@@ -41,6 +43,7 @@ func answerRequests(requests <-chan request, device pinned.Device, predict model
 	}
 	feeder := pinned.NewFeeder(oneBatch, device, pinned.FeederConfig{Depth: 1})
 
+	var deviceErr error
 	batches := batch.ChunkBy(loader.Channel(requests), batch.Limits[request]{MaxItems: maxBatchSize, MaxWait: maxWait})
 	for group, err := range batches(context.Background()) { // ends when the channel is closed
 		if err != nil {
@@ -51,12 +54,24 @@ func answerRequests(requests <-chan request, device pinned.Device, predict model
 		if err != nil {
 			log.Printf("a batch of %d requests failed: %v", len(group), err)
 			results = make([]int, len(group))
+			if deviceErr = cmp.Or(deviceErr, checkDevice(device)); deviceErr != nil {
+				shutDown()
+			}
 		}
 		for i, r := range group {
 			r.reply <- answer{results[i], err}
 		}
 	}
-	return feeder.Close()
+	return errors.Join(deviceErr, feeder.Close())
+}
+
+// checkDevice returns an error if the device accepts no more work. After an error such as an invalid address in a kernel,
+// CUDA fails every call until the process exits.
+func checkDevice(device pinned.Device) error {
+	if err := device.DelayCopies(); err != nil { // a cheap call that allocates no memory
+		return fmt.Errorf("the device has failed: %w", err)
+	}
+	return nil
 }
 
 // collate returns a batch in host memory with one row for each request.

@@ -55,15 +55,17 @@ func countWords(b *batch.Batch) ([]int, error) {
 	return counts, nil
 }
 
-// serve answers requests until ctx ends, and returns when it has answered all that it has accepted.
+// serve answers requests until ctx ends or the device fails, and returns when it has answered all that it has accepted.
 func serve(ctx context.Context, listener net.Listener, device pinned.Device, predict model) error {
+	ctx, shutDown := context.WithCancel(ctx)
+	defer shutDown()
 	requests := make(chan request)
 	mux := http.NewServeMux()
 	mux.Handle("POST /predict", predictHandler(requests))
 	server := &http.Server{Handler: mux, ReadTimeout: 10 * time.Second} // so that a stalled upload cannot block Shutdown
 
 	batcherErr, serverErr := make(chan error, 1), make(chan error, 1)
-	go func() { batcherErr <- answerRequests(requests, device, predict) }()
+	go func() { batcherErr <- answerRequests(requests, device, predict, shutDown) }()
 	go func() { serverErr <- server.Serve(listener) }()
 	var err error
 	select {

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -213,6 +214,33 @@ func TestModelFailureFailsOnlyItsBatch(t *testing.T) {
 			})
 		})
 	}
+}
+
+// failingDevice rejects all work once it has an error, as a GPU does after a fault in a kernel.
+type failingDevice struct {
+	*pinned.Host
+	err error
+}
+
+func (d *failingDevice) DelayCopies() error { return cmp.Or(d.err, d.Host.DelayCopies()) }
+
+func TestServerExitsOnceItsDeviceHasFailed(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		listener := pipeListener{make(chan net.Conn), make(chan struct{})}
+		server := testServer{url: "http://127.0.0.1/predict", transport: &http.Transport{DialContext: listener.dial}}
+		defer server.transport.CloseIdleConnections()
+		device, cause := &failingDevice{Host: pinned.NewHost()}, errors.New("illegal address")
+		defer device.Close()
+		answer := make(chan string)
+		go func() { answer <- server.post(t.Context(), "word") }()
+		err := serve(t.Context(), listener, device, func(*batch.Batch) ([]int, error) {
+			device.err = cause
+			return nil, errors.New("the kernel has failed")
+		})
+		if got := <-answer; !errors.Is(err, cause) || !strings.HasPrefix(got, "500") {
+			t.Errorf("serve returned %v after the response %q; want the device's error after the status 500", err, got)
+		}
+	})
 }
 
 func TestDisconnectedClientsDoNotAffectOthers(t *testing.T) {

@@ -22,10 +22,12 @@ func Of(pid int) CPUs {
 
 // BindToDevice restricts all threads of this process to those of its CPUs that are on the socket of the device with
 // the given PCI address. It sets no memory policy, because Linux allocates on the local node by default.
-func BindToDevice(pci string) error { return System().bindToDevice(pci) }
+//
+// It fails if that would leave the process fewer CPUs than both share and the number that it has now.
+func BindToDevice(pci string, share int) error { return System().bindToDevice(pci, share) }
 
-func (t Topology) bindToDevice(pci string) error {
-	cpus, err := t.chooseCPUs(pci, Of(os.Getpid()))
+func (t Topology) bindToDevice(pci string, share int) error {
+	cpus, err := t.chooseCPUs(pci, Of(os.Getpid()), share)
 	if err != nil {
 		return err
 	}
@@ -40,7 +42,7 @@ func (t Topology) bindToDevice(pci string) error {
 }
 
 // chooseCPUs returns the CPUs in allowed that are on the socket of the device.
-func (t Topology) chooseCPUs(pci string, allowed CPUs) (CPUs, error) {
+func (t Topology) chooseCPUs(pci string, allowed CPUs, share int) (CPUs, error) {
 	if len(allowed) == 0 {
 		return nil, errors.New("this system does not report which CPUs a process may run on")
 	}
@@ -52,6 +54,10 @@ func (t Topology) chooseCPUs(pci string, allowed CPUs) (CPUs, error) {
 	if len(cpus) == 0 {
 		return nil, fmt.Errorf("the socket of PCI device %s has CPUs %v, but this process may run only on CPUs %v; "+
 			"turn off the launcher's CPU binding, or request CPUs on that socket", pci, location.Socket, allowed)
+	}
+	if share = min(share, len(allowed)); len(cpus) < share {
+		return nil, fmt.Errorf("only %d of this process's CPUs (%v) are on the socket of PCI device %s (%v), which is less than its share of %d; "+
+			"turn off the launcher's CPU binding, or request CPUs on that socket", len(cpus), allowed, pci, location.Socket, share)
 	}
 	return cpus, nil
 }

@@ -40,6 +40,8 @@ func TestChooseCPUs(t *testing.T) {
 		{"two sockets", twoSockets, "0-15", "8-15", ""},
 		{"NPS4 with hyperthreads", machine("5", "10-11,26-27", "0-7,16-23", "8-15,24-31"), "0-31", "8-15,24-31", ""},
 		{"a cpuset on both sockets", twoSockets, "4-9,12", "8-9,12", ""},
+		{"less than the share", twoSockets, "0-9", "", "only 2 of this process's CPUs (0-9) are on the socket"},
+		{"fewer CPUs than the share, all on the socket", twoSockets, "8-9", "8-9", ""},
 		{"no socket information", machine("1", "8-11"), "0-15", "8-11", ""},
 		{"a node without CPUs", machine("2", "", "0-7", "8-15"), "0-15", "", "NUMA node 2, which has no CPUs"},
 		{"node -1", machine("-1", "0-15", "0-7", "8-15"), "0-15", "", "reports no NUMA node"},
@@ -47,7 +49,7 @@ func TestChooseCPUs(t *testing.T) {
 		{"a disjoint cpuset", twoSockets, "0-3", "", "has CPUs 8-15, but this process may run only on CPUs 0-3"},
 		{"a system other than Linux", twoSockets, "", "", "does not report"},
 	} {
-		cpus, err := c.machine.chooseCPUs(gpuAddress, parseCPUs(c.allowed))
+		cpus, err := c.machine.chooseCPUs(gpuAddress, parseCPUs(c.allowed), 3)
 		if cpus.String() != c.want || (err == nil) != (c.wantErr == "") || err != nil && !strings.Contains(err.Error(), c.wantErr) {
 			t.Errorf("%s: got CPUs %q and error %v, want %q and %q", c.name, cpus, err, c.want, c.wantErr)
 		}
@@ -81,7 +83,7 @@ func TestBindMovesEveryThreadAndKeepsChosenGOMAXPROCS(t *testing.T) {
 		runtime.GOMAXPROCS(wantMaxProcs)
 	}
 	socket := allowed[:1].String()
-	if err := machine("0", socket, socket).bindToDevice(gpuAddress); err != nil {
+	if err := machine("0", socket, socket).bindToDevice(gpuAddress, 1); err != nil {
 		t.Fatal(err)
 	}
 	if got := runtime.GOMAXPROCS(0); got != wantMaxProcs {
