@@ -1,6 +1,7 @@
 package trainer
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"runtime/trace"
@@ -23,6 +24,7 @@ type reducer struct {
 	params    []gradientRange
 	grad      Floats
 	allReduce func(ctx context.Context, v Floats) (wait func() error, err error)
+	launcher  deviceLauncher // nil unless the all-reduces run on a device
 	buckets   []bucket
 	bucketOf  []int // index of each parameter's bucket; -1 if it is not trained
 
@@ -31,6 +33,11 @@ type reducer struct {
 	numStarted int    // number of buckets whose all-reduce has started
 	err        error  // set if Ready or ReadyNoSync was called incorrectly, or an all-reduce failed to start
 	waiters    sync.WaitGroup
+}
+
+// deviceLauncher is implemented by Groups that queue their collective operations on a device, such as nccl.Group.
+type deviceLauncher interface {
+	Launch() error
 }
 
 // bucket is a group of adjacent trainable parameters whose gradients are summed in a single all-reduce.
@@ -165,10 +172,14 @@ func (r *reducer) startReadyBuckets(ctx context.Context, param int) {
 		b.startTime = time.Now()
 		// An all-reduce may make progress only inside its wait function, so call that in a goroutine to overlap it
 		// with the backward pass. The last bucket needs no goroutine, because the backward pass is over by then; Wait
-		// handles it.
+		// handles it. A device is still running the backward pass, so there it is queued before anyone waits for that.
 		r.numStarted++
 		if r.numStarted < len(r.buckets) {
 			r.waiters.Go(b.await)
+		} else if r.launcher != nil {
+			if err := r.launcher.Launch(); err != nil {
+				r.err = cmp.Or(r.Wait(), err) // Wait names the first bucket that has failed
+			}
 		}
 	}
 }

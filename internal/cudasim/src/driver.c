@@ -163,6 +163,35 @@ void cudasim_stats(cudasim_stats_t *out) {
 	pthread_mutex_unlock(&lock);
 }
 
+// The trace keeps the first entries since cudasim_start_trace.
+
+#define MAX_TRACED 8192
+static struct {
+	const char *name;
+	uint64_t threads;
+} traced[MAX_TRACED];
+static int traced_count;
+
+void trace(const char *name, uint64_t threads) {
+	if (traced_count == MAX_TRACED) return;
+	traced[traced_count].name = name;
+	traced[traced_count++].threads = threads;
+}
+
+void cudasim_start_trace(void) {
+	pthread_mutex_lock(&lock);
+	traced_count = 0;
+	pthread_mutex_unlock(&lock);
+}
+
+const char *cudasim_traced(int i, uint64_t *threads) {
+	pthread_mutex_lock(&lock);
+	const char *name = i < traced_count ? traced[i].name : "";
+	*threads = i < traced_count ? traced[i].threads : 0;
+	pthread_mutex_unlock(&lock);
+	return name;
+}
+
 // Injected errors. SIM_FAIL is name@nth=code,…; the name * means any function.
 
 static struct {
@@ -524,5 +553,6 @@ CUresult cuLaunchKernel(CUfunction f, unsigned gx, unsigned gy, unsigned gz, uns
 		if (ranges[i].bytes) touch(s, o, ranges[i].at, ranges[i].bytes, ranges[i].writes);
 	submit(s, o);
 	stats.launches++;
+	trace(name, (uint64_t)gx * gy * gz * bx * by * bz);
 	RETURN(CUDA_SUCCESS);
 }

@@ -144,6 +144,7 @@ extern __thread CUcontext current;
 // driver.c
 CUresult enter(const char *name); // an error if the call must fail
 unsigned chance(void);
+void trace(const char *name, uint64_t threads); // the lock must be held
 
 // memory.c
 memory_t *memory_of(uint64_t at, size_t bytes);

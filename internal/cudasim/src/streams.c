@@ -126,6 +126,7 @@ void submit(CUstream s, operation_t *o) {
 
 static void sync_stream(CUstream s) {
 	clock_vector until = s->clock;
+	trace("wait", 0);
 	wait_done(s->slot, s->next - 1);
 	join_clock(&host_clock, &until);
 }
@@ -210,6 +211,7 @@ int cudasim_enqueue(void *stream, const char *what, void (*fn)(void *), void *ar
 	for (int i = 0; i < n; i++)
 		if (ranges[i].bytes) touch(s, o, ranges[i].at, ranges[i].bytes, ranges[i].writes);
 	submit(s, o);
+	trace(what, 0);
 	RETURN(CUDA_SUCCESS);
 }
 
@@ -289,6 +291,7 @@ CUresult cuEventSynchronize(CUevent e) {
 	NEED_EVENT(e, "cuEventSynchronize");
 	if (!e->recorded) RETURN(CUDA_SUCCESS);
 	clock_vector until = e->clock; // the event may be recorded again in the meantime
+	trace("wait", 0);
 	wait_done(e->slot, e->number);
 	join_clock(&host_clock, &until);
 	observed();

@@ -136,8 +136,8 @@ func TestModelIsUsableUntilGPUIsClosed(t *testing.T) {
 	}
 }
 
-// A failure is injected into CUDA driver calls throughout a training run, one call at a time. Each failure must be
-// returned as an error, without a hang or a resource leak.
+// A failure is injected into CUDA driver calls throughout a training run, one call at a time. Each failure but a
+// refusal to pin must be returned as an error, without a hang or a resource leak.
 func TestDriverFailuresAreReportedWithoutLeaks(t *testing.T) {
 	if !cudasim.Present() || testing.Short() {
 		t.Skip("it needs the simulated driver, and takes long")
@@ -163,7 +163,11 @@ func TestDriverFailuresAreReportedWithoutLeaks(t *testing.T) {
 			total = n - 1
 			break
 		}
-		if err == nil {
+		if failed == "cuMemHostAlloc" {
+			if err != nil {
+				t.Errorf("call %d: a refusal to pin has ended the run: %v", n, err)
+			}
+		} else if err == nil {
 			t.Errorf("call %d, %s: no error", n, failed)
 		} else if text := err.Error(); !strings.Contains(text, "999") && !strings.Contains(text, "unhandled cuda error") && !strings.Contains(text, "cublas") {
 			t.Errorf("call %d, %s: the error is not the injected one: %v", n, failed, err)
@@ -209,5 +213,36 @@ func TestLostGPU(t *testing.T) {
 			t.Errorf("lost at call %d: %v\n%s", n, ctx.Err(), out)
 		}
 		cancel()
+	}
+}
+
+// Drivers refuse to pin with several error codes, and training continues after any of them. After a code that means
+// that the GPU is lost, it ends with that code.
+func TestTrainingSurvivesAnyRefusalToPin(t *testing.T) {
+	if !cudasim.Present() {
+		t.Skip("it needs the simulated driver")
+	}
+	const childVariable = "SHARDFEED_REFUSES_TO_PIN"
+	if os.Getenv(childVariable) != "" {
+		fmt.Println("result:", trainOneEpoch(t.Context()))
+		return
+	}
+	for _, c := range []struct {
+		code, firstCall int
+		want            string
+	}{
+		{1, 1, "result: <nil>"}, {2, 3, "result: <nil>"}, {304, 1, "result: <nil>"}, {304, 3, "result: <nil>"},
+		{719, 1, "(719)"}, {719, 3, "(719)"},
+	} {
+		var refusals []string
+		for call := c.firstCall + 15; call >= c.firstCall; call-- { // entries after a match would not count that call
+			refusals = append(refusals, fmt.Sprintf("cuMemHostAlloc@%d=%d", call, c.code))
+		}
+		cmd := exec.CommandContext(t.Context(), os.Args[0], "-test.run", t.Name())
+		cmd.Env = append(os.Environ(), childVariable+"=1", "SIM_FAIL="+strings.Join(refusals, ","), "SIM_STRICT=0", "SIM_LEAKS=0")
+		out, _ := cmd.CombinedOutput() // the subprocess can't free the resources of a lost GPU
+		if _, result, _ := strings.Cut(string(out), "result:"); !strings.Contains("result:"+result, c.want) {
+			t.Errorf("with the code %d from call %d on, want %q, got:\n%s", c.code, c.firstCall, c.want, out)
+		}
 	}
 }

@@ -32,6 +32,11 @@ func (g *Group) AllReduce(ctx context.Context, v trainer.Floats) (wait func() er
 	return g.startCollective(ctx, collective.Op{Kind: collective.AllReduce}, v)
 }
 
+// Launch blocks until all ranks have made the calls that this rank has started, and those calls are queued on the GPU.
+// It does not wait for them to finish. Without Launch, an all-reduce is queued only once its wait function is called.
+// A trainer.DDP calls it for the last all-reduce of an update.
+func (g *Group) Launch() error { return g.ranks.WaitForAll() }
+
 // Broadcast replaces v with the values from rank root. v must come from Alloc.
 func (g *Group) Broadcast(ctx context.Context, v trainer.Floats, root int) error {
 	if err := g.ranks.CheckRoot(root); err != nil {

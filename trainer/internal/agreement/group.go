@@ -214,6 +214,9 @@ func (g *Group) Start(c *Call) (id uint64, err error) {
 // Wait blocks until the call with the given ID, as returned by Start, has completed.
 func (g *Group) Wait(id uint64) error { return g.calls.Wait(id) }
 
+// WaitForAll is like Wait, for all calls that have been started.
+func (g *Group) WaitForAll() error { return g.calls.Wait(g.calls.LastStarted()) }
+
 // AllGather returns the data passed by every rank, indexed by rank. The lengths may differ. The caller owns the
 // result.
 func (g *Group) AllGather(ctx context.Context, data []byte) (all [][]byte, err error) {

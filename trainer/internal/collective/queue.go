@@ -50,6 +50,13 @@ func (q *Queue[C]) Start(c C) (seq uint64, err error) {
 	return q.started, nil
 }
 
+// LastStarted returns the sequence number of the latest operation, or 0 if there has been none.
+func (q *Queue[C]) LastStarted() uint64 {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	return q.started
+}
+
 // Wait blocks until the operation with sequence number seq completes. If no other goroutine is running operations,
 // the caller runs them. When Wait returns an error, no operation is still running.
 func (q *Queue[C]) Wait(seq uint64) error {

@@ -323,34 +323,45 @@ extern "C" __global__ void average_pool_back(float *dx, const float *dy, int are
 }
 KERNEL(average_pool_back, (float *dx, const float *dy, int area, int n), WRITES(dx, n) READS(dy, n / area))
 
-// plane_sums sums the values of each plane, or their squared differences from
+// The next two kernels divide each plane into parts, one for each thread. Part
+// k has the values k, k+parts and so on, so neighboring threads read
+// neighboring values. part_index returns where thread i stores its sum: each
+// part of a sample counts as a row for channel_sums.
+static __device__ int part_index(int i, int channels, int parts) {
+	const int plane = i / parts;
+	return (plane / channels * parts + i % parts) * channels + plane % channels;
+}
+
+// plane_sums sums the values of each part, or their squared differences from
 // the mean of the channel, if mean is given.
-extern "C" __global__ void plane_sums(double *partial, const float *x, const double *mean, int channels, int area, int n) {
+extern "C" __global__ void plane_sums(double *partial, const float *x, const double *mean, int channels, int area, int parts, int n) {
 	FOR(i, n);
-	const float *plane = x + (int64)i * area;
+	const int plane = i / parts;
+	const float *values = x + (int64)plane * area;
 	double sum = 0;
-	for (int j = 0; j < area; j++) {
-		const double v = mean ? (double)plane[j] - mean[i % channels] : (double)plane[j];
+	for (int64 j = i % parts; j < area; j += parts) {
+		const double v = mean ? (double)values[j] - mean[plane % channels] : (double)values[j];
 		sum += mean ? v * v : v;
 	}
-	partial[i] = sum;
+	partial[part_index(i, channels, parts)] = sum;
 }
-KERNEL(plane_sums, (double *partial, const float *x, const double *mean, int channels, int area, int n), WRITES(partial, n) READS(x, (int64)n * area) READS(mean, channels))
+KERNEL(plane_sums, (double *partial, const float *x, const double *mean, int channels, int area, int parts, int n), WRITES(partial, n) READS(x, (int64)(n / parts) * area) READS(mean, channels))
 
-// plane_gradients sums dy over each plane, to the first half of partial, and
+// plane_gradients sums dy over each part, to the first half of partial, and
 // dy·(x-mean), to the second half.
-extern "C" __global__ void plane_gradients(double *partial, const float *dy, const float *x, const double *mean, int channels, int area, int n) {
+extern "C" __global__ void plane_gradients(double *partial, const float *dy, const float *x, const double *mean, int channels, int area, int parts, int n) {
 	FOR(i, n);
+	const int plane = i / parts, at = part_index(i, channels, parts);
 	double a = 0, b = 0;
-	for (int j = 0; j < area; j++) {
-		const double d = dy[(int64)i * area + j];
+	for (int64 j = i % parts; j < area; j += parts) {
+		const double d = dy[(int64)plane * area + j];
 		a += d;
-		b += d * ((double)x[(int64)i * area + j] - mean[i % channels]);
+		b += d * ((double)x[(int64)plane * area + j] - mean[plane % channels]);
 	}
-	partial[i] = a;
-	partial[n + i] = b;
+	partial[at] = a;
+	partial[(int64)n + at] = b;
 }
-KERNEL(plane_gradients, (double *partial, const float *dy, const float *x, const double *mean, int channels, int area, int n), WRITES(partial, 2 * (int64)n) READS(dy, (int64)n * area) READS(x, (int64)n * area) READS(mean, channels))
+KERNEL(plane_gradients, (double *partial, const float *dy, const float *x, const double *mean, int channels, int area, int parts, int n), WRITES(partial, 2 * (int64)n) READS(dy, (int64)(n / parts) * area) READS(x, (int64)(n / parts) * area) READS(mean, channels))
 
 // channel_sums sums partial[row·channels + c] over all rows, and divides by
 // divisor.
