@@ -171,8 +171,8 @@ func (r *reducer) startReadyBuckets(ctx context.Context, param int) {
 		}
 		b.startTime = time.Now()
 		// An all-reduce may make progress only inside its wait function, so call that in a goroutine to overlap it
-		// with the backward pass. The last bucket needs no goroutine, because the backward pass is over by then; Wait
-		// handles it. A device is still running the backward pass, so there it is queued before anyone waits for that.
+		// with the backward pass. The last bucket needs no goroutine. On CPUs, the backward pass is over by then, and
+		// Wait handles it. A GPU is still running the backward pass, so Launch queues the all-reduce behind it now.
 		r.numStarted++
 		if r.numStarted < len(r.buckets) {
 			r.waiters.Go(b.await)
@@ -237,7 +237,7 @@ func (r *reducer) Finish(ctx context.Context) error {
 	return r.err
 }
 
-// Wait blocks until all gradients have been summed across ranks. Call it only after Finish has succeeded.
+// Wait blocks until all gradients have been summed across ranks. Call it once, after all buckets have started.
 func (r *reducer) Wait() error {
 	r.buckets[len(r.buckets)-1].await()
 	r.waiters.Wait()

@@ -23,7 +23,7 @@ func Of(pid int) CPUs {
 // BindToDevice restricts all threads of this process to those of its CPUs that are on the socket of the device with
 // the given PCI address. It sets no memory policy, because Linux allocates on the local node by default.
 //
-// It fails if that would leave the process fewer CPUs than both share and the number that it has now.
+// It fails if that would leave the process fewer CPUs than min(share, its current number of CPUs).
 func BindToDevice(pci string, share int) error { return System().bindToDevice(pci, share) }
 
 func (t Topology) bindToDevice(pci string, share int) error {
@@ -56,8 +56,12 @@ func (t Topology) chooseCPUs(pci string, allowed CPUs, share int) (CPUs, error) 
 			"turn off the launcher's CPU binding, or request CPUs on that socket", pci, location.Socket, allowed)
 	}
 	if share = min(share, len(allowed)); len(cpus) < share {
-		return nil, fmt.Errorf("only %d of this process's CPUs (%v) are on the socket of PCI device %s (%v), which is less than its share of %d; "+
-			"turn off the launcher's CPU binding, or request CPUs on that socket", len(cpus), allowed, pci, location.Socket, share)
+		advice := "turn off the launcher's CPU binding, or request CPUs on that socket"
+		if len(cpus) == len(location.Socket) {
+			advice = "to use only that socket anyway, set GOMAXPROCS to the number of its CPUs"
+		}
+		return nil, fmt.Errorf("only %d of this process's CPUs (%v) are on the socket of PCI device %s (%v), which is less than its share of %d; %s",
+			len(cpus), allowed, pci, location.Socket, share, advice)
 	}
 	return cpus, nil
 }

@@ -4,20 +4,22 @@ from __future__ import annotations
 
 import sys
 from collections import deque
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Collection
 from contextlib import suppress
 from functools import lru_cache
-from itertools import chain, islice
+from itertools import chain
 from types import FunctionType, MemberDescriptorType, ModuleType
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from .containers import SCALAR_TYPES
+from .containers import SCALAR_TYPES, holds_only_scalars
 
 if TYPE_CHECKING:
     import torch
 
-# An attribute may refer to a whole dataset, so a search stops after this many values.
-_MAX_VALUES = 1000
+# An attribute may refer to a whole dataset, so a search stops after this many values. Items of built-in containers
+# are cheap to rule out, and count as a fraction of a value until they are visited.
+_MAX_VALUES = 20_000
+_ITEMS_PER_VALUE = 16
 
 
 class Found(NamedTuple):
@@ -55,29 +57,25 @@ def find_tensors(value: object, should_enter: Callable[[object], bool] = lambda 
     they are not part of a batch's data.
     """
     torch = sys.modules["torch"]
-    code_types = (torch.nn.Module, type, ModuleType, FunctionType)
-    seen: set[int] = set()
+    skipped_types = (*SCALAR_TYPES, torch.nn.Module, type, ModuleType, FunctionType)
+    tensors, seen, pending, budget = [], set(), [value], _MAX_VALUES
+    while pending and budget > 0:
+        current = pending.pop()
+        budget -= 1
+        if isinstance(current, torch.Tensor):
+            tensors.append(current)
+        elif not isinstance(current, skipped_types) and id(current) not in seen and should_enter(current):
+            seen.add(id(current))
+            items = _items_of(current)
+            budget -= len(items) // _ITEMS_PER_VALUE
+            if budget > 0 and not holds_only_scalars(list(items)):
+                pending += items
+            pending += attributes_of(current).values()
+    return Found(tensors, is_complete=budget > 0)
 
-    def walk(current: object) -> Iterator[object]:
-        yield current
-        if isinstance(current, (torch.Tensor, *code_types)) or id(current) in seen or not should_enter(current):
-            return
-        seen.add(id(current))
-        for child in chain(_items_of(current), attributes_of(current).values()):
-            yield from walk(child)
 
-    try:
-        values = list(islice(walk(value), _MAX_VALUES))
-    except RecursionError:
-        return Found([], is_complete=False)
-    return Found([each for each in values if isinstance(each, torch.Tensor)], is_complete=len(values) < _MAX_VALUES)
-
-
-def _items_of(value: object) -> Iterable[object]:
-    """Return the items of a built-in container or of a subclass of one, unless all are numbers or strings."""
-    items: Iterable[object] = ()
+def _items_of(value: object) -> Collection[object]:
+    """Return the items of a built-in container or of a subclass of one, and nothing for any other value."""
     if isinstance(value, dict):
-        items = dict.values(value)
-    elif isinstance(value, (list, tuple, set, frozenset, deque)):
-        items = value
-    return () if all(issubclass(kind, SCALAR_TYPES) for kind in set(map(type, items))) else items
+        return dict.values(value)
+    return value if isinstance(value, (list, tuple, set, frozenset, deque)) else ()

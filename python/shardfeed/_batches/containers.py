@@ -18,20 +18,21 @@ import numpy
 
 # These sequence types cannot contain tensors, so they are treated as leaves.
 _LEAF_SEQUENCE_TYPES = (str, bytes, bytearray, memoryview, range, array.array, UserString)
-SCALAR_TYPES = (int, float, complex, str, bytes, type(None), numpy.generic)
+# Values of these types are called scalars here. They hold no tensors, and a batch may have very many of them.
+SCALAR_TYPES = (int, float, complex, str, bytes, type(None), numpy.generic, numpy.ndarray)
 BUILTIN_CONTAINERS = frozenset([list, tuple, dict])
 
 
 def map_leaves(function: Callable[[Any], Any], value: Any, is_leaf: Callable[[object], bool]) -> Any:
     """Apply a function to each value within sequences, mappings and dataclasses, always in the same order.
 
-    If is_leaf returns True for a container, the whole container is passed to the function. Numbers and strings may be
+    If is_leaf returns True for a container, the whole container is passed to the function. Scalars may be
     skipped unless is_leaf returns True for them. The input is never modified: a container is copied if any of its
     values changes.
     """
     if is_leaf(value) or not is_container(value):
         return function(value)
-    if type(value) in BUILTIN_CONTAINERS and holds_only_scalars(value, is_leaf):
+    if holds_only_scalars(value, is_leaf):
         return value
     return map_items(lambda item: map_leaves(function, item, is_leaf), value)
 
@@ -68,11 +69,13 @@ def has_method(value: object, name: str) -> bool:
 
 
 def holds_only_scalars(container: Any, is_leaf: Callable[[object], bool] = lambda value: False) -> bool:
-    """Report whether a list, tuple or dict has only numbers and strings at any depth, none of which is_leaf selects.
+    """Report whether a value is a list, tuple or dict with only scalars at any depth, none of which is_leaf selects.
 
     It inspects one value of each type at each depth, so long lists of token IDs or coordinates cost little.
     """
-    items = container.values() if type(container) is dict else container
+    if not isinstance(container, (list, tuple, dict)):
+        return False
+    items = container.values() if isinstance(container, dict) else container
     examples = dict(zip(map(type, items), items))
     for kind, example in examples.items():
         if not (kind in BUILTIN_CONTAINERS or issubclass(kind, SCALAR_TYPES)) or is_leaf(example):

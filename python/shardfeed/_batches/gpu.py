@@ -27,7 +27,7 @@ class _Upload(NamedTuple):
     batch: Any
     regions: list[torch.Tensor]  # the GPU memory of those tensors
     done: torch.cuda.Event
-    has_program_memory: bool  # whether other tensors may be in memory that the program has pinned itself
+    may_use_pinned_input: bool  # whether other tensors may be in memory that the program has pinned itself
 
 
 class GpuCopier:
@@ -57,14 +57,14 @@ class GpuCopier:
 
         with torch.cuda.device(self._gpu):  # pinning would otherwise create a context on the thread's current GPU
             gathered = Gathered(batch, moves_itself, _allocation_key)
-            has_program_memory = any(map(_may_be_pinned, filter(moves_itself, gathered.outside)))
+            may_use_pinned_input = any(map(self._may_be_pinned, filter(moves_itself, gathered.outside)))
             with torch.cuda.stream(self._copies):
                 for block in gathered.blocks.values():
                     block.move(self._gpu)
                 # A container may read the tensors that it is given, which is safe only on this stream.
                 batch = gathered.batch(pin_leaf)
             regions = [region for block in gathered.blocks.values() for region in block.regions]
-            return _Upload(batch, regions, self._copies.record_event(), has_program_memory)
+            return _Upload(batch, regions, self._copies.record_event(), may_use_pinned_input)
 
     def finish(self, upload: _Upload) -> Any:
         """Make the calling thread's CUDA stream wait for an upload, and return the whole batch on the GPU.
@@ -81,13 +81,22 @@ class GpuCopier:
         # Other objects hide their memory from record_stream, so they move on the loop's stream.
         move = BatchMove(self._gpu, self._history, partial(_call_to, gpu=self._gpu))
         batch = move.run(upload.batch)
-        if upload.has_program_memory or any(tensor.is_pinned() for tensor in move.attribute_tensors):
+        if upload.may_use_pinned_input or any(map(_is_pinned, move.attribute_tensors)):
             stream.synchronize()  # the GPU reads pinned memory later, by which time the program may have refilled it
         return batch
 
+    def _may_be_pinned(self, leaf: object) -> bool:
+        """Report whether an object has a pinned tensor. One that is too large to search is assumed to have one."""
+        if type(leaf) in self._history.uninspected_types:
+            return True
+        found = find_tensors(leaf)
+        if not found.is_complete:
+            self._history.uninspected_types.add(type(leaf))
+        return not found.is_complete or any(map(_is_pinned, found.tensors))
+
     def _limit_queued_steps(self, stream: torch.cuda.Stream) -> None:
         """Mark the end of the work that the loop has queued so far, and wait if the GPU is too far behind."""
-        steps = self._history.steps
+        steps = self._history.step_events
         steps.append(stream.record_event())
         while len(steps) > _MAX_QUEUED_STEPS:
             oldest = steps.popleft()
@@ -107,9 +116,8 @@ def _allocation_key(leaf: Any) -> Hashable:
     return size_class(leaf) if is_plain(leaf) else None
 
 
-def _may_be_pinned(leaf: object) -> bool:
-    found = find_tensors(leaf)
-    return not found.is_complete or any(tensor.is_cpu and tensor.is_pinned() for tensor in found.tensors)
+def _is_pinned(tensor: torch.Tensor) -> bool:
+    return tensor.is_cpu and tensor.is_pinned()
 
 
 def _call_to(leaf: Any, gpu: torch.device) -> Any:

@@ -4,6 +4,9 @@
 2. A sequence, mapping or dataclass is copied, with its items and its attributes moved.
 3. Any other object stays as it is. If it holds a tensor, the loader warns.
 
+An attribute may refer to something that all batches share, such as a model or the dataset. So within attributes, only
+tensors and copies of ordinary containers are moved, and no other object is changed or iterated over.
+
 A mutable mapping with a `to` method can be moved in either of the first two ways, and each can leave tensors behind.
 Its method may miss nested values, and a mapping with a device of its own moves its items back. So if one way fails, the
 other follows. A dict or UserDict is copied first, since that lets a loader upload its tensors in the background.
@@ -11,6 +14,7 @@ other follows. A dict or UserDict is copied first, since that lets a loader uplo
 
 from __future__ import annotations
 
+import dataclasses
 import sys
 from collections import UserDict, deque
 from collections.abc import Callable, Mapping, MutableMapping
@@ -22,6 +26,7 @@ from .containers import (
     BUILTIN_CONTAINERS,
     SCALAR_TYPES,
     has_method,
+    holds_only_scalars,
     is_container,
     map_items,
     map_leaves,
@@ -37,7 +42,8 @@ class MoveHistory:
 
     def __init__(self) -> None:
         self.warned: set[str] = set()  # the attributes that it has warned about, such as "Sample.mask"
-        self.steps: deque[Any] = deque()  # a CUDA event for each recent batch: see GpuCopier.finish
+        self.uninspected_types: set[type] = set()  # the types that it has warned about, or found too large to search
+        self.step_events: deque[Any] = deque()  # a CUDA event for each recent batch: see GpuCopier.finish
 
     def __reduce__(self) -> tuple[type[MoveHistory], tuple[()]]:
         return MoveHistory, ()  # events cannot be pickled
@@ -63,18 +69,37 @@ class BatchMove:
         self._target = _as_device(device)
         self._history = history
         self._call_to = call_to
+        self._attribute: tuple[object, str] | None = None  # the owner and name of the attribute that is being moved
         # The keys of these dicts are IDs, and the values keep the objects alive so that no ID is reused.
-        self._results_of_to: dict[int, object] = {}
+        self._results: dict[int, object] = {}  # a container's attributes can lead to its moved items again
         self._moved_attributes: dict[int, tuple[object, object]] = {}  # the original and the result
-        self._inspected: set[type] = set()  # the types that _warn_about_attributes has searched
 
     def run(self, value: Any) -> Any:
         """Return a batch, or a part of one, on the device."""
-        return map_leaves(self._move_object, value, _is_object)
+        return value if isinstance(value, SCALAR_TYPES) else map_leaves(self._move_once, value, _is_object)
+
+    def _move_once(self, value: Any) -> Any:
+        if id(value) in self._results or isinstance(value, SCALAR_TYPES):
+            return value
+        moved = (
+            self._move_object(value) if self._attribute is None else self._move_in_attribute(value, *self._attribute)
+        )
+        if moved is not value or self._attribute is None:  # an item may move what an attribute has left alone
+            self._results[id(moved)] = moved
+        return moved
+
+    def _move_in_attribute(self, value: Any, owner: object, name: str) -> Any:
+        is_tensor = isinstance(value, sys.modules["torch"].Tensor)
+        is_copied = isinstance(value, (list, dict, UserDict)) or dataclasses.is_dataclass(value)
+        if is_tensor or isinstance(value, tuple) and moves_itself(value):  # such as a PackedSequence
+            self.attribute_tensors += find_tensors(value).tensors
+        elif not (isinstance(value, tuple) or is_copied and not moves_itself(value)):
+            if self._misplaced_tensors(value):
+                self._warn(owner, f".{name}", "Make its object an item or a field, or store the tensor directly.")
+            return value
+        return self._move_object(value)
 
     def _move_object(self, value: Any) -> Any:
-        if id(value) in self._results_of_to:  # a container's attributes can lead to its moved items
-            return value
         if moves_itself(value):
             moved = self._let_move_itself(value)
             if isinstance(moved, MutableMapping) and self._has_missed_tensors(moved):
@@ -83,7 +108,7 @@ class BatchMove:
         if not is_container(value):
             self._warn_about_attributes(value)
             return value
-        moved, refused_keys = self._move_items(value)
+        moved, refused_keys = (value, []) if holds_only_scalars(value) else self._move_items(value)
         if refused_keys and has_method(moved, "to"):
             return self._let_move_itself(moved)
         if refused_keys:
@@ -110,9 +135,7 @@ class BatchMove:
             result = value.to(self._device)
         else:
             result = self._call_to(value)
-        moved = value if result is None else result
-        self._results_of_to[id(moved)] = moved
-        return moved
+        return value if result is None else result
 
     def _move_attributes(self, container: Any) -> Any:
         """Return a container with the tensors in its attributes moved."""
@@ -120,7 +143,7 @@ class BatchMove:
             return container
         result = container
         for name, value in attributes_of(container).items():
-            moved = value if isinstance(value, SCALAR_TYPES) else self._move_attribute(value)
+            moved = value if isinstance(value, SCALAR_TYPES) else self._move_attribute(container, name, value)
             if moved is value:
                 continue
             try:
@@ -130,14 +153,12 @@ class BatchMove:
                 self._warn(container, f".{name}")
         return result
 
-    def _move_attribute(self, value: object) -> object:
+    def _move_attribute(self, owner: object, name: str, value: object) -> object:
         if id(value) not in self._moved_attributes:
-            misplaced = self._misplaced_tensors(value)
-            if not misplaced:
-                return value
-            self.attribute_tensors += misplaced
             self._moved_attributes[id(value)] = value, value  # ends the recursion if the attributes form a cycle
+            outer, self._attribute = self._attribute, (owner, name)
             self._moved_attributes[id(value)] = value, self.run(value)
+            self._attribute = outer
         return self._moved_attributes[id(value)][1]
 
     def _misplaced_tensors(self, value: object, should_enter: Callable[[object], bool] = lambda _: True) -> list[Any]:
@@ -152,24 +173,23 @@ class BatchMove:
         return bool(self._misplaced_tensors(value, _is_mapping_or_passive_container))
 
     def _warn_about_attributes(self, value: object) -> None:
-        """Warn about the tensors in an object that cannot be moved. One object of each type is searched per batch."""
-        if self._history is None or type(value) in self._inspected:
+        """Warn about the tensors in an object that cannot be moved."""
+        if self._history is None or self._target is None or type(value) in self._history.uninspected_types:
             return
-        self._inspected.add(type(value))
-        if not self._misplaced_tensors(value):
+        found = find_tensors(value)
+        if found.is_complete and all(_is_on(tensor, self._target) for tensor in found.tensors):
             return
-        names = [name for name, attribute in attributes_of(value).items() if self._misplaced_tensors(attribute)]
-        for place in [f".{name}" for name in names] or [""]:
-            self._warn(value, place)
+        places = [f".{name}" for name, attribute in attributes_of(value).items() if self._misplaced_tensors(attribute)]
+        if places or self._misplaced_tensors(value):  # a set, for example, has no attributes
+            self._warn(value, f" or {type(value).__name__}".join(places))
+        self._history.uninspected_types.add(type(value))
 
-    def _warn(self, owner: object, place: str) -> None:
+    def _warn(self, owner: object, place: str, advice: str = "") -> None:
         kind = type(owner).__name__
         if self._history is None or kind + place in self._history.warned:
             return
-        warn(
-            f'A tensor in {kind}{place} was not moved to device="{self._device}". Put it in a list, dict or '
-            f"dataclass, or give {kind} a method to(device) that moves it."
-        )
+        advice = advice or f"Put it in a list, dict or dataclass, or give {kind} a method to(device) that moves it."
+        warn(f'A tensor in {kind}{place} was not moved to device="{self._device}". {advice}')
         self._history.warned.add(kind + place)
 
 

@@ -145,10 +145,12 @@ def _fetch(
             before_delivery()
             if result.skipped:
                 result = check_bad_rows(position, result)
-            if result.failure is not None:
-                fetcher.unpack(result)  # raises the error, which must end the iteration even if it is Ctrl-C
-            yield (yield from retry(partial(fetcher.unpack, result)))
-            del result  # lets the batch buffer be reused
+            if result.failure is None:
+                batch = yield from retry(partial(fetcher.unpack, result))
+            else:
+                batch = fetcher.unpack(result)  # raises the batch's error, which a retry would only repeat
+            yield batch
+            del result, batch  # lets the batch buffer be reused
     finally:
         fetcher.close()
 

@@ -353,8 +353,8 @@ class Position:
         step, *_ = self._snapshot_before(back)
         progress, check = self._progress, self.save_check
         if step is None or progress is None:
-            # The state is at an iteration's start if `back` rewinds to it, or if Ctrl-C interrupted its first batch.
-            is_at_start = back or (progress is not None and progress.is_running and progress.step is None)
+            is_first_batch_interrupted = progress is not None and progress.is_running and progress.step is None
+            is_at_start = back or is_first_batch_interrupted  # `back` may rewind to the iteration's start
             check.note_save(progress if is_at_start else None, Expect.NOTHING)
         elif not step.last:
             check.note_save(progress, Expect.STOPS if end_epoch else Expect.CONTINUES)

@@ -152,6 +152,11 @@ KINDS = {
     "dataclass": (Edge, lambda batch: [batch.to, *batch.derived]),
     "mapping_attribute": (lambda x: with_attributes(UserDict(), mask=x), lambda batch: [batch.mask]),
     "batch_attribute": (lambda x: with_attributes(Batch(x=x), mask=x), lambda batch: [batch["x"], batch.mask]),
+    "long_attribute": (
+        lambda x: with_attributes(UserDict(), targets=[*[{"id": 1}] * 30_000, x]),
+        lambda batch: batch.targets[-1:],
+    ),
+    "large_object": (lambda x: with_attributes(Graph(x), dataset=[object()] * 30_000), lambda batch: [batch.x]),
     "counter": (lambda x: Counter(x=x), lambda batch: [batch["x"]]),
     "cycle": (with_parent, lambda batch: [batch["x"], batch["child"]["x"]]),
 }
@@ -200,7 +205,11 @@ def test_batch_to_follows_the_same_rule_and_keeps_row_numbers_on_the_cpu(tmp_pat
     "wrap, name",
     [
         (lambda x: [SimpleNamespace(name="a", mask=[x])], "SimpleNamespace.mask"),
-        (lambda x: with_attributes(UserDict(), info=SimpleNamespace(size=x)), "SimpleNamespace.size"),
+        (lambda x: with_attributes(UserDict(), info=SimpleNamespace(size=x)), "UserDict.info"),
+        (
+            lambda x: [SimpleNamespace(mask=None), SimpleNamespace(mask=x, ids=[{"id": 1}] * 999)],
+            "SimpleNamespace.mask",
+        ),
         (lambda x: with_attributes(Frozen(), mask=x), "Frozen.mask"),
     ],
 )
@@ -224,8 +233,17 @@ def test_mapping_that_refuses_its_values_causes_a_warning(new):
 @LOADERS
 def test_models_in_attributes_stay_where_they_are(new):
     model = torch.nn.Linear(1, 1)
-    list(new(lambda number: with_attributes(UserDict(x=full(number)), transform=model)))
-    assert not model.weight.is_cuda
+    batches = list(new(lambda number: with_attributes(UserDict(), context={"model": model, "x": full(number)})))
+    assert not model.weight.is_cuda and all(batch.context["x"].is_cuda for batch in batches)
+
+
+@LOADERS
+def test_shared_objects_in_attributes_are_neither_changed_nor_read(new):
+    shared, dataset = InPlace(full(1)), LazyMapping({"x": full(1)})
+    with pytest.warns(UserWarning, match=r"UserDict\.(shared|dataset) was not moved"):
+        for batch in new(lambda number: with_attributes(UserDict(x=full(number)), shared=shared, dataset=dataset)):
+            assert batch["x"].is_cuda and batch.shared is shared and batch.dataset is dataset
+    assert not shared.x.is_cuda
 
 
 @LOADERS
@@ -247,7 +265,7 @@ def test_loop_that_never_waits_holds_few_batches(monkeypatch, new, batches_per_e
 @LOADERS
 def test_loop_that_reads_each_result_gets_no_further_wait(new):
     waits = []
-    batches = iter(new(lambda number: [full(number), Graph(full(number))], 8))
+    batches = iter(new(lambda number: [full(number), with_attributes(Graph(full(number)), ids=[{1: 2}] * 999)], 8))
     for _ in range(8):
         before = RUNTIME.host_waits
         batch = next(batches)

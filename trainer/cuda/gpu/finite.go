@@ -2,6 +2,7 @@ package gpu
 
 import (
 	"context"
+	"fmt"
 	"sync/atomic"
 
 	"github.com/shardfeed/shardfeed/pinned"
@@ -50,9 +51,12 @@ func (e *Engine) CheckFinite(addr uintptr, n int) (verdict func() (last int, err
 				return 0, err
 			}
 		}
-		last := view[int32](f.host.Bytes)[0]
 		e.mu.Lock()
 		defer e.mu.Unlock()
+		if f.host.Len == 0 { // Close has freed it
+			return 0, fmt.Errorf("gpu: %w", pinned.ErrDeviceClosed)
+		}
+		last := view[int32](f.host.Bytes)[0]
 		e.freeScalars = append(e.freeScalars, f)
 		return int(last), nil
 	}, nil
