@@ -35,7 +35,9 @@ func Check(target string) error {
 		return nil
 	}
 	d, err := New(target)
-	if err != nil {
+	if errors.Is(err, ErrNotSynced) {
+		return err
+	} else if err != nil {
 		return nil
 	}
 	defer d.Remove()

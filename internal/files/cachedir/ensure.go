@@ -161,8 +161,12 @@ func (l Lock) tryAcquire() (unlock func(), err error) {
 		return nil, err
 	}
 	if noLocks {
-		l.warn(fmt.Sprintf("cache %s is on a file system that does not support locking, so each process fetches the shards separately; "+
-			"set SHARDFEED_CACHE to a directory on a local disk", l.root()))
+		cause := errors.ErrUnsupported // without the lock's name, so that all locks give the same warning
+		if errno, ok := errors.AsType[syscall.Errno](err); ok {
+			cause = errno
+		}
+		l.warn(fmt.Sprintf("cache %s is on a file system that does not support locking, so each process fetches the shards separately (%v); "+
+			"set SHARDFEED_CACHE to a directory on a local disk", l.root(), cause))
 	}
 	return func() {
 		atomicdir.RemoveLocked(l.Dir)

@@ -9,6 +9,7 @@ import (
 	"io/fs"
 	"path"
 
+	"github.com/shardfeed/shardfeed/internal/base/fault"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
@@ -53,8 +54,12 @@ func (f *tokenFile) checkSizeAgainstIndex(ctx context.Context, size int64) error
 	} else if err != nil {
 		return index.Err(err)
 	}
-	if expected != size && f.index != nil && f.forEachDocumentLength(ctx, func(int) error { return nil }) == nil {
-		expected = int64(f.numTokens * f.typ.Size()) // the lengths agree, and reading doesn't use the offsets
+	if expected != size && f.index != nil {
+		if err := f.forEachDocumentLength(ctx, func(int) error { return nil }); err == nil {
+			expected = int64(f.numTokens * f.typ.Size()) // the lengths agree, and reading doesn't use the offsets
+		} else if fault.IsStorageFailure(err) {
+			return err
+		}
 	}
 	isOffByFactorOfTwo := size > 0 && (size == 2*expected || expected == 2*size)
 	if f.index == nil && isOffByFactorOfTwo { // datatrove doesn't store the type
