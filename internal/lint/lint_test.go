@@ -59,7 +59,8 @@ examples < pipeline sampler shards loader pinned trainer
 
 var (
 	mayUnsafe = []string{
-		"batch", "internal/cudasim", "internal/files/mmap", "internal/testsupport/faildisk", "pinned", "pinned/cuda", "pinned/cuda/internal/cu", "pinned/cuda/internal/driver", "shards/images", "shards/images/internal/kerneltest", "shards/internal/cpucache", "shards/internal/ipcfile", "shards/internal/strips",
+		"batch", "internal/cudasim", "internal/files/mmap", "internal/platform/affinity", "internal/testsupport/faildisk",
+		"pinned", "pinned/cuda", "pinned/cuda/internal/cu", "pinned/cuda/internal/driver", "shards/images", "shards/images/internal/kerneltest", "shards/internal/cpucache", "shards/internal/ipcfile", "shards/internal/strips",
 		"trainer/cuda/internal/kernels", "trainer/cuda/nccl/internal/comm", "trainer/nn/internal/gemm",
 		"trainer/ranks/local/internal/arena", "trainer/ranks/local/internal/barrier", "trainer/ranks/local/internal/shm",
 		"trainer/ranks/mpi/internal/comm",

@@ -78,5 +78,6 @@ func (s *search) isForbiddenOutside(err error) bool {
 
 // uncheckedWarning returns the warning for a dataset path that was searched despite the failure err.
 func uncheckedWarning(path string, err error) string {
-	return fmt.Sprintf("%s: cannot read a file or directory that may affect which rows belong to the dataset: %v; repair it, or move it away if it is unrelated", path, err)
+	return fmt.Sprintf("%s: cannot read a file or directory that may affect which rows belong to the dataset: %v; "+
+		"repair it, or move it away if it is unrelated", path, err)
 }
