@@ -76,10 +76,7 @@ func (o Options) warnAboutIndexOptions(ctx context.Context, path string, x *inde
 	f, given, stored := all.Lookup(x.Format), o.cacheOptions().Format, x.Options.CSV
 	mayHaveCSVMetadata := f.Folder || f.ArchiveClasses != nil
 	if mayHaveCSVMetadata {
-		merged := map[string]string{}
-		maps.Copy(merged, stored)
-		maps.Copy(merged, given.CSV)
-		if !maps.Equal(merged, stored) {
+		if !csv.Agree(given.CSV, stored) {
 			format.Warn(ctx, path+": ignoring the csv option: the index was built with different settings; "+
 				"omit the option, or rebuild the index with the new value")
 		}
@@ -92,6 +89,10 @@ func (o Options) warnAboutIndexOptions(ctx context.Context, path string, x *inde
 	if readsCSV && x.NullsRevision == 0 && csv.WereNullsMisread(stored) {
 		format.Warn(ctx, fmt.Sprintf("%s: the index was built by an earlier release that misread na_values=%s, "+
 			"so column types, categories and nulls may be wrong; rebuild the index", path, stored["na_values"]))
+	}
+	if readsCSV && x.SeparatorRevision < csv.SeparatorRevision(stored) {
+		format.Warn(ctx, fmt.Sprintf("%s: the index was built by an earlier release in which sep=%s did not split at tabs, "+
+			"so its columns are wrong if the files contain tabs; rebuild the index", path, stored["sep"]))
 	}
 }
 
@@ -123,7 +124,7 @@ func (o Options) findIndexConflict(x *index.Index) (name string, stored any) {
 		{"Marker", conflicts(o.Marker, s.Marker), s.Marker},
 		{"Field", conflicts(o.Field, s.Field), s.Field},
 		{"Orient", conflicts(o.Orient, s.Orient), s.Orient},
-		{"CSV", contradicts(o.CSV, s.CSV), s.CSV},
+		{"CSV", f.Takes&format.TakesCSV != 0 && !csv.Agree(o.CSV, s.CSV), s.CSV},
 		{"Types", contradicts(o.Types, s.Types), s.Types},
 	} {
 		if c.differs {

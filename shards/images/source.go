@@ -1,6 +1,7 @@
 package images
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
 	"image"
@@ -29,8 +30,7 @@ func openSource(file []byte) (s source, err error) {
 	}
 	i := slices.IndexFunc(formats, func(f *format) bool { return f.matches(file) })
 	if i < 0 {
-		return s, fmt.Errorf("unknown image format (the file starts with %q); "+
-			"convert the file to PNG, or decode it in a transform", file[:min(len(file), 12)])
+		return s, unknownFormatError(file)
 	}
 	s.format = formats[i]
 	if s.format == jpegFormat {
@@ -44,6 +44,16 @@ func openSource(file []byte) (s source, err error) {
 	s.size = image.Pt(c.Width, c.Height)
 	s.isCMYK = s.format == jpegFormat && c.ColorModel == color.CMYKModel
 	return s, err
+}
+
+// unknownFormatError returns the error for a file that is in none of the supported formats.
+func unknownFormatError(file []byte) error {
+	head := file[:min(len(file), 12)]
+	if _, brand, _ := bytes.Cut(head, []byte("ftyp")); slices.Contains([]string{"heic", "heix", "hevc", "heim", "heis"}, string(brand)) {
+		return errors.New("the file is a HEIC photo, which is not supported; convert it to JPEG, for example with heif-convert")
+	}
+	return fmt.Errorf("unknown image format (the file starts with %q); convert the file to PNG; "+
+		"if Pillow can read it, a Python transform also receives it, provided that shardfeed does not resize it", head)
 }
 
 // isRGB reports whether Pillow's Image.open would open the file in mode "RGB".

@@ -182,12 +182,12 @@ func (d *Dir) Remove() error {
 	return errors.Join(d.removeLockFile(), d.unlock(), disk.RemoveAll(d.Name))
 }
 
-// removeLockFile unlinks the lock file. The lock itself is held until d.unlock is called.
+// removeLockFile unlinks the lock file. The lock itself is normally held until d.unlock is called.
 func (d *Dir) removeLockFile() error {
 	if d.lock == nil {
 		return nil
 	}
-	if err := filelock.Unlink(d.lock.Name()); !errors.Is(err, fs.ErrNotExist) {
+	if err := filelock.Unlink(d.lock.Name(), d.unlock); !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
 	return nil

@@ -88,7 +88,7 @@ func Unlock(dir string) error {
 // lock is released last, so that no other process can acquire it during the removal.
 func RemoveLocked(dir string) error {
 	f, err := findHeldLock(filepath.Join(dir, lockName)) // nil if the file system has no locks
-	return errors.Join(err, filelock.Unlink(filepath.Join(dir, lockName)), os.Remove(dir), release(f))
+	return errors.Join(err, filelock.Unlink(filepath.Join(dir, lockName), func() error { return release(f) }), os.Remove(dir), release(f))
 }
 
 // release removes f from locks.files and closes it, which releases its lock. It does nothing if f is not in
@@ -184,7 +184,7 @@ func removeForeignLock(f *os.File, path string) error {
 	if err := lockOpenFile(f, path); err != nil {
 		return err
 	}
-	if err := filelock.Unlink(path); err != nil {
+	if err := filelock.Unlink(path, f.Close); err != nil {
 		return Unwritable(filepath.Dir(path), err)
 	}
 	return errReplaced

@@ -38,5 +38,5 @@ func TryLockExisting(name string, mode Mode) (release func(), err error) {
 }
 
 // Unlink removes a lock file from its directory while it is still open and locked. The directory can then be renamed
-// or removed.
-func Unlink(name string) error { return unlink(name) }
+// or removed. If that is impossible while the file is open, Unlink first calls closeFile.
+func Unlink(name string, closeFile func() error) error { return unlink(name, closeFile) }

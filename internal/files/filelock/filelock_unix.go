@@ -35,4 +35,4 @@ func existingFlag(mode Mode) int {
 	return os.O_RDWR | special
 }
 
-func unlink(name string) error { return os.Remove(name) }
+func unlink(name string, _ func() error) error { return os.Remove(name) }

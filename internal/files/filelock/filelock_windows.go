@@ -45,10 +45,12 @@ func existingFlag(Mode) int { return os.O_RDONLY }
 
 // unlink first moves the file to the parent of its directory. A deleted file may keep its name until it is closed,
 // and Windows cannot rename or remove a directory that contains an open file.
-func unlink(name string) error {
+func unlink(name string, closeFile func() error) error {
 	outside := filepath.Join(name, "..", "..", fmt.Sprintf(".new-%x", rand.Uint64())) // matches atomicdir.TempFile
-	if err := disk.Rename(name, outside); err != nil {
-		return err
+	// The parent may accept directories but no files, as C:\ does for a user who is not elevated. disk.Rename would
+	// take that denial for a file in use, and retry.
+	if os.Rename(name, outside) == nil {
+		return disk.Remove(outside)
 	}
-	return disk.Remove(outside)
+	return errors.Join(closeFile(), disk.Remove(name))
 }

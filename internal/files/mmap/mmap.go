@@ -42,7 +42,7 @@ func Map(f *os.File) (*File, error) {
 		return nil, fmt.Errorf("mmap: %w", err)
 	}
 	switch size := info.Size(); {
-	case !info.Mode().IsRegular():
+	case !disk.IsFile(info):
 		return nil, fmt.Errorf("mmap: %s is not a regular file", f.Name())
 	case size == 0:
 		return &File{version: disk.VersionOfOpen(f, info)}, nil

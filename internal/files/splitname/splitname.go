@@ -27,3 +27,21 @@ func Words(name string) []string {
 func Has(name, split string) bool {
 	return slices.ContainsFunc(Words(name), func(word string) bool { return Keywords[word] == split })
 }
+
+// stopWords lists generic words in file names that do not describe the content.
+var stopWords = strings.Fields("batch chunk data dataset image images of part set shard split")
+
+// Topic returns the descriptive words in a file name, omitting the extension, split keywords and stop words. For
+// example, the topic of "news_train_data.csv" is "news".
+func Topic(name string) string {
+	name, _, _ = strings.Cut(name, ".")
+	return strings.Join(slices.DeleteFunc(Words(name), func(w string) bool { return Keywords[w] != "" || slices.Contains(stopWords, w) }), " ")
+}
+
+// IsHeldOut reports whether a directory's name denotes nothing but validation or test data, like val2017, TestSet or
+// holdout.
+func IsHeldOut(name string) bool {
+	words := slices.DeleteFunc(Words(name), func(word string) bool { return slices.Contains(stopWords, word) })
+	word := strings.TrimSuffix(strings.Join(words, ""), "set")
+	return word == "holdout" || word == "heldout" || Keywords[word] != "" && Keywords[word] != "train"
+}

@@ -146,13 +146,18 @@ def image_from_file(
 
 
 def decode_rejected_image(data: memoryview, where: str, *arguments: Any) -> object:
-    """Decode a file that Go has rejected, if the program lets Pillow load truncated images.
+    """Decode a file that Go has rejected with Pillow, which supports more formats.
 
+    A rejected JPEG or PNG file is corrupt, so it is decoded only if the program lets Pillow load truncated images.
     The arguments are those of image_from_file, followed by the mode of the result and Go's error message.
     """
     *options, mode, error = arguments
-    if not getattr(sys.modules.get("PIL.ImageFile"), "LOAD_TRUNCATED_IMAGES", False):
+    loads_truncated = getattr(sys.modules.get("PIL.ImageFile"), "LOAD_TRUNCATED_IMAGES", False)
+    if not loads_truncated and bytes(data[:4]).startswith((b"\xff\xd8", b"\x89PNG")):
         raise OSError(f"{where}: {error}")
-    image = image_from_file(data, where, *options).convert(mode)
+    try:
+        image = image_from_file(data, where, *options).convert(mode)
+    except OSError as pillow_error:
+        raise OSError(f"{where}: {error}") from pillow_error
     image.info = {}  # like the images that Go decodes
     return image

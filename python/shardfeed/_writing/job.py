@@ -289,6 +289,7 @@ class ProgressLine:
         self.total, self.initial_count, self.is_hidden = total, initial_count, is_hidden
         self.start_time = self.last_update = time.monotonic()
         self.is_visible = False
+        self.width = 0  # the length of the last line
         self.is_terminal = sys.stderr is not None and sys.stderr.isatty()
 
     def is_due(self, now: float) -> bool:
@@ -311,10 +312,11 @@ class ProgressLine:
         )
         if self.total and rate and done < self.total:
             line += f", {timedelta(seconds=round((self.total - done) / rate))} left"
-        print(
-            f"\r{line}\x1b[K" if self.is_terminal else f"shardfeed.write: {line}\n", end="", file=sys.stderr, flush=True
-        )
+        # Pad with spaces, because Windows' classic console would print an escape sequence.
+        text = f"\r{line.ljust(self.width)}" if self.is_terminal else f"shardfeed.write: {line}\n"
+        print(text, end="", file=sys.stderr, flush=True)
+        self.width = len(line)
 
     def close(self) -> None:
         if self.is_visible:
-            print("\r\x1b[K", end="", file=sys.stderr, flush=True)
+            print(f"\r{' ' * self.width}\r", end="", file=sys.stderr, flush=True)

@@ -402,3 +402,13 @@ def test_mean_and_std_on_0_to_255_scale_warn(tmp_path):
     path = write_parquet(tmp_path, image=[encode_gradient(8, 6)])
     with pytest.warns(UserWarning, match=r"mean \[124 116 104\] and std \[58 57 57\].* divide both by 255"):
         first_batch(path, Images(dtype="float32", mean=(124, 116, 104), std=(58, 57, 57)))
+
+
+def test_transform_gets_an_image_that_only_pillow_reads(tmp_path):
+    file = encode_image(random_image(5, 7, 3), "PPM")
+    path = write_parquet(tmp_path, image=[file, b"no image at all"])
+    loader = Loader(path, 1, shuffle=False, num_workers=0, transform=lambda row: {"pixels": numpy.array(row["image"])})
+    batches = iter(loader)
+    assert numpy.array_equal(next(batches)["pixels"][0], numpy.asarray(Image.open(io.BytesIO(file))))
+    with pytest.raises(OSError, match='column "image"'):
+        next(batches)

@@ -2,8 +2,11 @@ package cache
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"io/fs"
 	"path/filepath"
+	"slices"
 	"strings"
 
 	"github.com/shardfeed/shardfeed/internal/base/fault"
@@ -11,11 +14,11 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
-// companionFingerprint returns the sizes and modification times of the local files that accompany the data files (see
+// companionFingerprint returns the sizes and modification times of the files that accompany the data files (see
 // format.Format.Companions), or "" if there are none. These files affect the decoded rows, but do not appear in the
 // file listing.
 func (in input) companionFingerprint(ctx context.Context) (string, error) {
-	if in.format.Companions == nil || in.isRemote() {
+	if in.format.Companions == nil || in.isRemote() && !in.format.ChecksRemoteCompanions {
 		return "", nil
 	}
 	isListed := make(map[string]bool, len(in.files))
@@ -24,7 +27,19 @@ func (in input) companionFingerprint(ctx context.Context) (string, error) {
 	}
 	versions := make([]string, len(in.files))
 	err := inflight.FromContext(ctx).For(ctx, len(versions), 1, func(ctx context.Context, i int) error {
-		for _, name := range in.format.Companions(in.files[i].Name) {
+		names := in.format.Companions(in.files[i].Name)
+		if in.isRemote() {
+			if len(names) == 0 || slices.ContainsFunc(names, func(name string) bool { return isListed[name] }) {
+				return nil
+			}
+			companion, err := source.FirstRemoteSibling(ctx, in.files[i], names)
+			if errors.Is(err, fs.ErrNotExist) { // the format's reader explains that
+				return nil
+			}
+			versions[i] = fmt.Sprintln(i, companion.Size, companion.Tag)
+			return err
+		}
+		for _, name := range names {
 			if isListed[name] || source.LacksCompanion(ctx, in.files[i], filepath.Base(name)) {
 				continue
 			}

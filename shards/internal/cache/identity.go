@@ -47,6 +47,9 @@ func identityOf(formatName string, opts Options, whole ipcfile.Whole, plan *form
 	if csv.WereNullsMisread(opts.Format.CSV) { // an unfinished write job of an earlier release has stored wrong values
 		values = append(values, "NullsRevision:1")
 	}
+	if revision := csv.SeparatorRevision(opts.Format.CSV); revision > 0 {
+		values = append(values, fmt.Sprint("SeparatorRevision:", revision))
+	}
 	options := "{" + strings.Join(values, " ") + "}"
 	if plan != nil {
 		rows := *plan

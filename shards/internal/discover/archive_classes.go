@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/shardfeed/shardfeed/internal/encoding/stabletext"
+	"github.com/shardfeed/shardfeed/shards/internal/discover/filelist"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
@@ -23,7 +24,7 @@ func (s *search) warnIfArchiveClassesDiffer(ctx context.Context, d *Found, split
 			}
 		}
 	}
-	training = subtractFiles(format.FilterByName(training, d.Format.HasSuffix), d.Files)
+	training = filelist.Subtract(format.FilterByName(training, d.Format.HasSuffix), d.Files)
 	if len(training) == 0 {
 		return
 	}

@@ -13,6 +13,7 @@ import (
 
 	"github.com/shardfeed/shardfeed/internal/base/fault"
 	"github.com/shardfeed/shardfeed/internal/base/lazy"
+	"github.com/shardfeed/shardfeed/shards/internal/discover/filelist"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
@@ -107,7 +108,7 @@ var parquetBranchURL = lazy.Regexp(`^hf://.*@(~|refs(/|%2F)convert(/|%2F))parque
 func (s *search) loadConfigs(ctx context.Context) (configs []config, err error) {
 	card, ok := s.lookupFile("README.md")
 	if ok && card.Size > 0 {
-		text, err := readSmallFile(ctx, card)
+		text, err := filelist.ReadSmall(ctx, card)
 		if err != nil {
 			return nil, fmt.Errorf("shards: %s: cannot read the dataset card: %w", card.Name, err)
 		}
@@ -162,7 +163,7 @@ func (s *search) resolveConfig(c *config) {
 		c.Dir += "/"
 	}
 	if len(c.Patterns) == 0 {
-		c.files = filesWithPrefix(s.files, s.base+c.Dir)
+		c.files = filelist.WithPrefix(s.files, s.base+c.Dir)
 		return
 	}
 	c.splits = splitFiles{}
@@ -171,14 +172,14 @@ func (s *search) resolveConfig(c *config) {
 		for _, p := range patterns {
 			p = c.toGlob(p)
 			matches, prefix := source.Glob(p), s.base+p[:strings.IndexAny(p+"*", `*?[\`)]
-			for _, f := range slices.Concat(filesWithPrefix(s.files, prefix), filesWithPrefix(s.hidden, prefix)) {
+			for _, f := range slices.Concat(filelist.WithPrefix(s.files, prefix), filelist.WithPrefix(s.hidden, prefix)) {
 				if matches(s.relPath(f)) && (!f.Hidden || strings.Contains("/"+p, "/_")) {
 					f.Root = s.files[0].Root
 					files = append(files, f)
 				}
 			}
 		}
-		slices.SortFunc(files, func(a, b source.File) int { return strings.Compare(a.Name, b.Name) })
+		slices.SortFunc(files, source.CompareNames)
 		if files != nil {
 			c.splits[split] = slices.Compact(files)
 		}

@@ -12,8 +12,12 @@ import (
 	"strings"
 	"sync"
 
+	"golang.org/x/text/unicode/norm"
+
 	"github.com/shardfeed/shardfeed/internal/base/lazy"
 	"github.com/shardfeed/shardfeed/internal/files/slashpath"
+	"github.com/shardfeed/shardfeed/internal/files/splitname"
+	"github.com/shardfeed/shardfeed/shards/internal/discover/filelist"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 	"github.com/shardfeed/shardfeed/shards/internal/format/array"
 	"github.com/shardfeed/shardfeed/shards/internal/format/folder"
@@ -184,9 +188,14 @@ func (s *search) orderClasses(ctx context.Context, selected, train, nonTrain map
 		names = names[:len(names)-1]
 	}
 	if len(train) > 0 && len(names) > len(train) {
-		extra := slices.DeleteFunc(slices.Clone(names[len(train):]), func(name string) bool { return !selected[name] })
-		format.Warn(ctx, fmt.Sprintf("%s: the training split is missing %d of these classes, such as %q; "+
-			"they are numbered after the training classes", s.path, len(extra), extra[:min(5, len(extra))]))
+		// folder.DoubtfulClasses explains a class that the training split has in another Unicode form.
+		extra := slices.DeleteFunc(slices.Clone(names[len(train):]), func(name string) bool {
+			return !selected[name] || train[norm.NFC.String(name)] || train[norm.NFD.String(name)]
+		})
+		if len(extra) > 0 {
+			format.Warn(ctx, fmt.Sprintf("%s: the training split is missing %d of these classes, such as %q; "+
+				"they are numbered after the training classes", s.path, len(extra), extra[:min(5, len(extra))]))
+		}
 	}
 	if a, b := findMisorderedPair(names[:len(train)]); a != "" && strings.Trim(a, digits) == "" {
 		format.Warn(ctx, fmt.Sprintf("%s: classes are numbered in alphabetical order, so %s comes before %s; "+
@@ -261,14 +270,14 @@ func trimToClassDirs(relPaths []string, split string, known map[string]bool) []s
 // topicsDiffer reports whether the directory names in relPaths differ by more than numbers, split keywords and
 // generic words such as "data".
 func topicsDiffer(relPaths []string) bool {
-	first := topic(path.Dir(relPaths[0]))
-	return slices.ContainsFunc(relPaths, func(rel string) bool { return topic(path.Dir(rel)) != first })
+	first := splitname.Topic(path.Dir(relPaths[0]))
+	return slices.ContainsFunc(relPaths, func(rel string) bool { return splitname.Topic(path.Dir(rel)) != first })
 }
 
 // trimCommonDirs removes the leading directories shared by all of relPaths, stopping at a known class name. It
 // returns relPaths unchanged if trimming would leave a file without a class directory.
 func trimCommonDirs(relPaths []string, known map[string]bool) []string {
-	common, at := commonDir(relPaths), 0
+	common, at := filelist.CommonDir(relPaths), 0
 	for name := range strings.SplitSeq(common, "/") {
 		if name == "" || known[name] {
 			break

@@ -1,6 +1,9 @@
 package discover
 
 import (
+	"fmt"
+	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 
@@ -28,5 +31,20 @@ func TestDuplicateImageWarning(t *testing.T) {
 		if got != want {
 			t.Errorf("%s: the copies are %q, want %q", names, got, want)
 		}
+	}
+}
+
+func TestChecksForCopiesReadFewPairs(t *testing.T) {
+	dir := t.TempDir()
+	for i := range 50 { // each pair has the same size, but other contents
+		for name, text := range map[string]string{"%d.csv": "x\n1\n", "%d (1).csv": "x\n2\n"} {
+			if err := os.WriteFile(filepath.Join(dir, fmt.Sprintf(name, 100+i)), []byte(text), 0o666); err != nil {
+				t.Fatal(err)
+			}
+		}
+	}
+	s, _, err := runSearch(t.Context(), dir, Options{Unread: func(string) {}}, false)
+	if err != nil || s.comparedPairs != 8 || s.warnings != nil {
+		t.Errorf("compared %d pairs, with the warnings %q and %v; want 8 and none", s.comparedPairs, s.warnings, err)
 	}
 }

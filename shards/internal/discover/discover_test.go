@@ -11,15 +11,15 @@ import (
 	"testing"
 
 	_ "github.com/shardfeed/shardfeed/internal/testsupport/testenv"
+	"github.com/shardfeed/shardfeed/shards/internal/format"
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
-// FuzzDescriptions fuzzes the parsers for dataset cards, file patterns, Delta Lake commits and split names.
+// FuzzDescriptions fuzzes the parsers for dataset cards, file patterns, split names and the names of copies.
 func FuzzDescriptions(f *testing.F) {
 	f.Add("---\nconfigs:\n- config_name: a\n  data_dir: x\n  data_files:\n  - split: s\n    path: ['**/[!b]*']\n---\n", "x/a.csv x/y/b.csv")
-	f.Add(`{"add": {"path": "a%20b", "deletionVector": {}}}{"remove": {"path": "c"}}`, "train/cat/1.png val/dog/10.png data/a-00000-of-00001.csv")
+	f.Add("", "a(1).csv a.csv train/cat/1.png val/dog/10.png data/a-00000-of-00001.csv")
 	f.Fuzz(func(t *testing.T, text, names string) {
-		_ = (&deltaState{files: map[string]*deltaFile{}}).applyCommit([]byte(text))
 		rels := slices.DeleteFunc(strings.Fields(names+" a"), func(name string) bool { return !fs.ValidPath(name) || name == "." })
 		slices.Sort(rels)
 		var files []source.File
@@ -36,6 +36,7 @@ func FuzzDescriptions(f *testing.F) {
 		}
 		inferRule(rels, len(text)%2 == 0)
 		s.patternFor(files[:1])
+		format.FindSecondCopies(files, s.base)
 		for i, rest := range trimToClassDirs(rels, "train", nil) {
 			if !strings.HasSuffix("/"+rels[i], "/"+rest) {
 				t.Errorf("%q is not the end of %q", rest, rels[i])

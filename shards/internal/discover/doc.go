@@ -21,7 +21,7 @@
 //  4. If all selected files are local Arrow files, they become Found.Shards, which package mapped opens
 //     in place (arrow.go). Otherwise package format/all detects the format, and package cache decodes
 //     the files.
-//  5. It validates the result, for example against the log of a Delta table (logs.go), and finds the
+//  5. It validates the result, for example against the log of a Delta table (tables.go), and finds the
 //     classes of an image folder (classes.go).
 //
 // For example, suppose that a directory contains README.md, train-0.csv, train-1.csv and test-0.csv. With
@@ -55,18 +55,12 @@
 // # Files that may yield wrong rows
 //
 // Several systems leave outdated or uncommitted rows in their files, and keep a log of the files that count.
-// logs.go finds that log before the format is detected. It rejects the path, or warns, unless the log shows that
-// all selected files are live. Each system is a row of the table in logs_formats.go:
-//
-//   - Delta: the latest version contains exactly these files, without deletion vectors or column mapping.
-//   - Iceberg: the file count and total size match the current snapshot, which has no delete files.
-//   - Hudi: each file group has one file, from a commit in the active timeline.
-//   - Spark's streaming sink and Databricks: a commit has added each file, and none has removed it.
-//   - Paimon: the log is not read, so there is always a warning.
+// Package tablelog finds that log before the format is detected. The path is rejected, or causes a warning, unless
+// the log shows that all selected files are live (tables.go).
 //
 // foreign.go rejects a directory whose rows would all come from the metadata or chunks of another library,
 // such as Zarr, Lance, litdata, TFDS, LeRobot or a tokenizer. Other checks warn about likely duplicates
-// (copies.go, nested_copies.go), data that DVC has not pulled (dvc.go),
+// (copies.go, nested_copies.go, second_copies.go), files such as those in a recycle bin (clutter.go), data that DVC has not pulled (dvc.go),
 // unexpectedly empty files (empty.go), missing or stale shards with names such as
 // train-00001-of-00005 (numbering.go), and splits defined only in Megatron Energon metadata (energon.go).
 //

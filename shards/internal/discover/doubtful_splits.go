@@ -13,6 +13,7 @@ import (
 	"github.com/shardfeed/shardfeed/internal/encoding/stabletext"
 	"github.com/shardfeed/shardfeed/internal/files/slashpath"
 	"github.com/shardfeed/shardfeed/internal/files/splitname"
+	"github.com/shardfeed/shardfeed/shards/internal/discover/filelist"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
@@ -46,7 +47,7 @@ func (r splitRule) findKeywordPlace(relPaths []string, filePerSample bool) keywo
 		case !filePerSample || element != path.Base(path.Dir(rel)):
 			return inSplitNames
 		default: // the keyword is in the name of a sample's own directory
-			name := topic(element)
+			name := splitname.Topic(element)
 			other, seen := splitOfTopic[name]
 			topicHasTwoSplits := seen && other != splits[0]
 			if name == "" || topicHasTwoSplits {
@@ -63,7 +64,7 @@ func (r splitRule) findKeywordPlace(relPaths []string, filePerSample bool) keywo
 // "images", because a parent such as ~/dev says nothing about the data.
 func (s *search) enclosingSplitDir(dir string, relPaths []string) string {
 	base := strings.TrimSuffix(s.absoluteBase(), "/images")
-	for name := range strings.SplitSeq(path.Base(base)+"/"+dir+commonDir(relPaths), "/") {
+	for name := range strings.SplitSeq(path.Base(base)+"/"+dir+filelist.CommonDir(relPaths), "/") {
 		if isSplitDirName(name) {
 			return name
 		}
@@ -80,7 +81,9 @@ func (s *search) absoluteBase() string {
 }
 
 // isSplitDirName reports whether name denotes one split and has no topic, like train or val2017.
-func isSplitDirName(name string) bool { return len(splitsInName(name)) == 1 && topic(name) == "" }
+func isSplitDirName(name string) bool {
+	return len(splitsInName(name)) == 1 && splitname.Topic(name) == ""
+}
 
 // mayContainAllSplits reports whether a directory has a name such as training_data, which people also use for a whole
 // dataset.
@@ -139,7 +142,7 @@ func (s *search) warnDoubtfulSelection(ctx context.Context, g splitGuess, dir st
 		}
 	}
 	advice := fmt.Sprintf("set Options.Split to %q", EveryFile)
-	if parent := dir + commonDir(relPaths); parent != "" && s.isDir { // EveryFile would read parent as the only class
+	if parent := dir + filelist.CommonDir(relPaths); parent != "" && s.isDir { // EveryFile would read parent as the only class
 		advice = fmt.Sprintf("open %s/%s and %s", strings.TrimSuffix(s.path, "/"), parent, advice)
 	}
 	if count < len(relPaths) {

@@ -9,6 +9,7 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
+	"github.com/shardfeed/shardfeed/shards/internal/discover/filelist"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
@@ -49,8 +50,8 @@ func (s *search) lacksData(name string) bool {
 		return false
 	}
 	for _, files := range [][]source.File{s.files, s.hidden} {
-		same := filesWithPrefix(files, name)
-		if same != nil && same[0].Name == name || filesWithPrefix(same, name+"/") != nil {
+		same := filelist.WithPrefix(files, name)
+		if same != nil && same[0].Name == name || filelist.WithPrefix(same, name+"/") != nil {
 			return false
 		}
 	}
@@ -91,7 +92,7 @@ func readDVCTargets(ctx context.Context, f source.File) (targets []dvcTarget) {
 		WorkDir string `yaml:"wdir"`
 		Outs    []struct{ Path, MD5 string }
 	}
-	text, err := readSmallFile(ctx, f)
+	text, err := filelist.ReadSmall(ctx, f)
 	if err != nil || yaml.Unmarshal(text, &tracked) != nil {
 		return nil
 	}

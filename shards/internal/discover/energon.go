@@ -10,6 +10,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/shardfeed/shardfeed/shards/internal/discover/filelist"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
@@ -38,7 +39,7 @@ func (s *search) warnEnergonSplits(ctx context.Context) {
 	archive := s.files[first]
 	if source.IsRemote(archive.Name) {
 		// Energon writes an .idx file for each archive, so skip the request if there is none.
-		if filesWithPrefix(s.files, archive.Name+".idx") == nil {
+		if filelist.WithPrefix(s.files, archive.Name+".idx") == nil {
 			return
 		}
 		var cancel context.CancelFunc

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/shardfeed/shardfeed/shards/internal/discover/filelist"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 	"github.com/shardfeed/shardfeed/shards/internal/format/arrow"
 	"github.com/shardfeed/shardfeed/shards/internal/format/folder"
@@ -131,13 +132,13 @@ func (s *search) find(ctx context.Context, allConfigs bool) (all []*Found, err e
 	}
 	s.unread = append(slices.Clip(s.files), s.hidden...)
 	if len(configs) == 1 {
-		s.unread = subtractFiles(s.unread, configs[0].files)
+		s.unread = filelist.Subtract(s.unread, configs[0].files)
 	} else {
 		inConfig := map[string]bool{}
 		for _, c := range configs {
-			addNames(inConfig, c.files)
+			filelist.AddNames(inConfig, c.files)
 		}
-		s.unread = excludeNames(s.unread, inConfig)
+		s.unread = filelist.ExcludeNames(s.unread, inConfig)
 	}
 	if !allConfigs || s.Config != "" || s.Split != "" {
 		c, err := s.selectConfig(configs)
@@ -195,12 +196,12 @@ func (s *search) findInConfig(ctx context.Context, c config, seen map[string]boo
 	if err == nil && s.Split != EveryFile {
 		chosen, err = s.selectSplits(ctx, splits)
 	}
-	chosen = excludeNames(chosen, seen)
+	chosen = filelist.ExcludeNames(chosen, seen)
 	if err != nil || len(seen) > 0 && !slices.ContainsFunc(chosen, isData) {
 		return nil, err
 	}
 	if seen != nil {
-		addNames(seen, chosen)
+		filelist.AddNames(seen, chosen)
 	}
 	d := s.common
 	d.Files, d.Manifests.FullDirs = chosen, map[string]bool{}
@@ -231,6 +232,8 @@ func (s *search) findInConfig(ctx context.Context, c config, seen map[string]boo
 	}
 	s.warnDuplicateFiles(ctx, f, d.Files)
 	s.warnNestedCopy(ctx, f, d.Files)
+	s.warnSecondCopy(ctx, f, d.Files)
+	s.warnClutter(ctx, d.Files)
 	d.Numbering = s.checkNumbering(c, f, d.Files)
 	s.emitNumberingWarnings(ctx, d.Numbering)
 	if !s.Verifying {
@@ -255,6 +258,9 @@ func (s *search) findInConfig(ctx context.Context, c config, seen map[string]boo
 	}
 	if f.Folder {
 		s.assignClasses(ctx, &d, splits, c.Dir)
+		for _, warning := range folder.DoubtfulClasses(s.path, d.Classes, d.Files) {
+			s.warnAndRecord(ctx, warning)
+		}
 		s.warnNestedMasks(ctx, &d)
 		warnRawTextFile(ctx, d.Files[0])
 	}
@@ -264,19 +270,19 @@ func (s *search) findInConfig(ctx context.Context, c config, seen map[string]boo
 	if f.ArchiveClasses != nil {
 		s.warnIfArchiveClassesDiffer(ctx, &d, splits)
 	}
-	return &d, s.checkTransactionLogs(ctx, &d)
+	return &d, s.checkTableLogs(ctx, &d)
 }
 
 // updateUnread updates s.unread with the files of c that are neither read nor part of an unselected split. selected
 // contains the files of the selected splits, and read is the subset that will actually be read.
 func (s *search) updateUnread(c config, splits splitFiles, selected, read []source.File) {
-	unread := subtractFiles(c.files, read)
+	unread := filelist.Subtract(c.files, read)
 	for _, files := range splits {
 		if len(unread) > 0 {
-			unread = subtractFiles(unread, subtractFiles(files, selected))
+			unread = filelist.Subtract(unread, filelist.Subtract(files, selected))
 		}
 	}
-	s.unread = slices.Concat(subtractFiles(s.unread, c.files), unread)
+	s.unread = slices.Concat(filelist.Subtract(s.unread, c.files), unread)
 }
 
 // legacyRowHints returns advice on how to get the rows that shardfeed's first release read from this path, or nil if

@@ -10,6 +10,7 @@ import (
 
 	"github.com/shardfeed/shardfeed/internal/base/fault"
 	"github.com/shardfeed/shardfeed/internal/base/lazy"
+	"github.com/shardfeed/shardfeed/shards/internal/discover/filelist"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
@@ -89,7 +90,7 @@ func (s *search) findForeignFiles(ctx context.Context, files []source.File) (fou
 		if len(internal) > 0 && found.kind == nil {
 			found.kind = kind
 		}
-		found.files = append(found.files, subtractFiles(internal, found.files)...)
+		found.files = append(found.files, filelist.Subtract(internal, found.files)...)
 	}
 	return found
 }
@@ -156,7 +157,7 @@ func (s *search) checkForeign(ctx context.Context, f *format.Format, selected []
 	if foreign.kind == nil {
 		return nil
 	}
-	rest := subtractFiles(selected, foreign.files)
+	rest := filelist.Subtract(selected, foreign.files)
 	advice := foreign.kind.advice
 	switch {
 	case len(rest) > 0:

@@ -19,6 +19,10 @@ import (
 func DetectFormat(ctx context.Context, path string, files []source.File, opts format.Options) (*format.Format, []source.File, error) {
 	f, read, err := all.Choose(ctx, files, opts)
 	if errors.Is(err, all.ErrUnknown) {
+		if photos := format.FilterByName(files, format.IsHEIC); photos != nil {
+			name := format.SummarizeNames(photos[0].Name, len(photos))
+			return nil, nil, format.Mark(fmt.Errorf("shards: %s: %s", name, format.HEICAdvice), all.ErrUnknown)
+		}
 		if cause := all.FindTruncated(ctx, files); cause != nil {
 			return nil, nil, format.Mark(fmt.Errorf("shards: %w", cause), all.ErrUnknown)
 		}

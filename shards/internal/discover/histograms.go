@@ -8,6 +8,7 @@ import (
 	"math"
 	"path/filepath"
 
+	"github.com/shardfeed/shardfeed/shards/internal/discover/filelist"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 	"github.com/shardfeed/shardfeed/shards/internal/histogram"
 	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
@@ -110,7 +111,7 @@ func readSiblingFile(ctx context.Context, sibling source.File, name string) (pat
 	key := f
 	key.Name += "#whole"
 	data, err = source.Head(ctx, key, func() ([]byte, error) {
-		data, err := readUpTo(ctx, f, math.MaxInt64)
+		data, err := filelist.ReadUpTo(ctx, f, math.MaxInt64)
 		if err == nil && name == histogram.FileName { // validate first, so that a corrupt file is not cached
 			_, err = histogram.Parse(data, 0)
 		}

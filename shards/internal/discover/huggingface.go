@@ -128,7 +128,7 @@ func readJSONMembers(file string, member func(in *jsonstream.Reader, name string
 	if err != nil {
 		return fmt.Errorf("shards: %w", err)
 	}
-	if !info.Mode().IsRegular() { // opening a pipe could block forever
+	if !disk.IsFile(info) { // opening a pipe could block forever
 		return fmt.Errorf("shards: %s is not a regular file", file)
 	}
 	f, err := os.Open(file)

@@ -13,6 +13,7 @@ import (
 
 	"github.com/shardfeed/shardfeed/internal/base/fault"
 	"github.com/shardfeed/shardfeed/internal/files/slashpath"
+	"github.com/shardfeed/shardfeed/shards/internal/discover/filelist"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 	"github.com/shardfeed/shardfeed/shards/internal/format/webdataset"
 	"github.com/shardfeed/shardfeed/shards/internal/index"
@@ -77,7 +78,7 @@ func excludeIndexFiles(ctx context.Context, files []source.File) []source.File {
 	if len(indexes) == len(files) {
 		return files
 	}
-	return excludeNames(files, indexes)
+	return filelist.ExcludeNames(files, indexes)
 }
 
 // WouldReadAsData reports whether a new index written to file would be mistaken for one of the dataset's data files.

@@ -14,6 +14,7 @@ import (
 
 	"github.com/shardfeed/shardfeed/internal/base/fault"
 	"github.com/shardfeed/shardfeed/internal/files/splitname"
+	"github.com/shardfeed/shardfeed/shards/internal/discover/filelist"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 	"github.com/shardfeed/shardfeed/shards/internal/format/all"
 	"github.com/shardfeed/shardfeed/shards/internal/source"
@@ -52,8 +53,8 @@ func (l splitFiles) concat(names []string) (files []source.File) {
 	}
 	seen := map[string]bool{}
 	for _, name := range names {
-		files = append(files, excludeNames(l[name], seen)...)
-		addNames(seen, l[name])
+		files = append(files, filelist.ExcludeNames(l[name], seen)...)
+		filelist.AddNames(seen, l[name])
 	}
 	return files
 }
@@ -227,7 +228,7 @@ func (s *search) mayHaveSplits(files []source.File, dir string) bool {
 	_, found := s.lookupFile(dir + "dataset_dict.json")
 	for i, last := 0, ""; i < len(files) && !found; i++ {
 		rel := s.relPath(files[i])
-		changed := rel[max(0, commonPrefixLen(last, rel)-3):]
+		changed := rel[max(0, filelist.CommonPrefixLen(last, rel)-3):]
 		found, last = mayHaveKeyword(changed) || strings.Contains(changed, "-of-"), rel
 	}
 	return found
@@ -236,7 +237,7 @@ func (s *search) mayHaveSplits(files []source.File, dir string) bool {
 // warnCompoundSplitNames warns about pairs of names such as trainset.csv and testset.csv, which are not recognized as
 // splits because the keyword is part of a longer word. It reports whether it warned.
 func (s *search) warnCompoundSplitNames(ctx context.Context, relPaths []string) (warned bool) {
-	dir, names := commonDir(relPaths), map[string]string{}
+	dir, names := filelist.CommonDir(relPaths), map[string]string{}
 	for _, rel := range relPaths {
 		name, _, _ := strings.Cut(rel[len(dir):], "/")
 		if mayHaveKeyword(name) {
@@ -296,7 +297,7 @@ func (s *search) savedSplits(ctx context.Context, dir string) ([]string, error) 
 		return nil, nil
 	}
 	var saved struct{ Splits []string }
-	text, err := readSmallFile(ctx, f)
+	text, err := filelist.ReadSmall(ctx, f)
 	if err == nil {
 		err = json.Unmarshal(text, &saved)
 	}
@@ -357,14 +358,14 @@ func isSplitDir(dir, split string) bool {
 	if dir == split {
 		return true
 	}
-	return slices.Contains(splitsInName(dir), keywords[split]) && topic(dir) == ""
+	return slices.Contains(splitsInName(dir), keywords[split]) && splitname.Topic(dir) == ""
 }
 
 // patternFor returns a path or glob pattern that selects files, for use in error messages. It is built from the
 // shortest name prefixes that no other data file shares.
 func (s *search) patternFor(files []source.File) string {
 	var others, prefixes []string
-	for _, f := range excludeNames(s.files, addNames(nil, files)) {
+	for _, f := range filelist.ExcludeNames(s.files, filelist.AddNames(nil, files)) {
 		if isData(f) {
 			others = append(others, s.relPath(f))
 		}
@@ -377,7 +378,7 @@ func (s *search) patternFor(files []source.File) string {
 		rel, n := s.relPath(f), 0
 		i, _ := slices.BinarySearch(others, rel)
 		for _, other := range others[max(0, i-1):min(i+1, len(others))] {
-			n = max(n, commonPrefixLen(rel, other))
+			n = max(n, filelist.CommonPrefixLen(rel, other))
 		}
 		if slash := strings.IndexByte(rel[n:], '/'); slash >= 0 {
 			rel = rel[:n+slash]

@@ -3,7 +3,6 @@ package discover
 import (
 	"context"
 	"fmt"
-	"io"
 	"path"
 	"path/filepath"
 	"strings"
@@ -13,6 +12,7 @@ import (
 	"github.com/shardfeed/shardfeed/internal/base/parallel"
 	"github.com/shardfeed/shardfeed/internal/files/inflight"
 	"github.com/shardfeed/shardfeed/internal/files/slashpath"
+	"github.com/shardfeed/shardfeed/shards/internal/discover/filelist"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 	"github.com/shardfeed/shardfeed/shards/internal/manifest"
 	"github.com/shardfeed/shardfeed/shards/internal/source"
@@ -103,7 +103,7 @@ func readManifest(ctx context.Context, f source.File, shards []string, allowMiss
 		}
 		return index, nil
 	}
-	text, err := readSmallFile(ctx, f)
+	text, err := filelist.ReadSmall(ctx, f)
 	if err != nil {
 		return nil, fmt.Errorf("shards: %w", err)
 	}
@@ -116,23 +116,6 @@ func readManifest(ctx context.Context, f source.File, shards []string, allowMiss
 		return nil, missingShardError(folder+filepath.Base(missing[0]), index, "restore it")
 	}
 	return index, nil
-}
-
-// readSmallFile returns the content of f, up to manifest.MaxSize bytes. A remote file is cached for offline use.
-func readSmallFile(ctx context.Context, f source.File) ([]byte, error) {
-	key := f
-	key.Name += "#whole" // the plain name is the cache key for the file's first bytes
-	return source.Head(ctx, key, func() ([]byte, error) { return readUpTo(ctx, f, manifest.MaxSize) })
-}
-
-// readUpTo reads at most limit bytes from the start of f.
-func readUpTo(ctx context.Context, f source.File, limit int64) ([]byte, error) {
-	r, err := (&format.File{File: f}).OpenSequential(ctx) // it may be stored with Content-Encoding: gzip
-	if err != nil {
-		return nil, err
-	}
-	defer r.Close()
-	return io.ReadAll(io.LimitReader(r, limit))
 }
 
 // warnUnlisted warns about files that are skipped because the manifest does not list them.

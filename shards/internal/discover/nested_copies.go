@@ -1,18 +1,16 @@
 package discover
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"fmt"
-	"io"
 	"maps"
 	"path"
 	"slices"
 	"strings"
 
+	"github.com/shardfeed/shardfeed/shards/internal/discover/filelist"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
-	"github.com/shardfeed/shardfeed/shards/internal/format/folder"
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
@@ -20,7 +18,6 @@ import (
 const (
 	maxComparedTrees = 4
 	maxComparedFiles = 3 // per tree
-	maxComparedBytes = 64 << 10
 )
 
 // warnNestedCopy warns if a directory repeats other selected files, as in a download that contains both cells/healthy
@@ -33,15 +30,12 @@ func (s *search) warnNestedCopy(ctx context.Context, f *format.Format, selected 
 	if len(trees) == 0 { // most datasets need no further pass over their files
 		return
 	}
-	files := f.RowFiles(selected)
-	if f.Folder && folder.HasMetadata(selected) { // a copy is read only if it has its own metadata
-		files = format.FilterByName(selected, func(name string) bool { return strings.HasPrefix(path.Base(name), "metadata.") })
-	}
+	files := filesThatAddRows(f, selected)
 	if len(files) < len(selected) {
 		trees = findRepeatedTrees(s.groupByDir(files))
 	}
 	for _, tree := range trees[:min(len(trees), maxComparedTrees)] {
-		if tree.hasSameContents(ctx) {
+		if s.isCopy(ctx, tree) {
 			s.warnAndRecord(ctx, s.describeCopy(tree, f, files))
 			return
 		}
@@ -67,30 +61,12 @@ func (s *search) describeCopy(tree *repeatedTree, f *format.Format, files []sour
 		"both copies are read, so %s; %s", dir, example.copy.Name, example.original.Name, effect, advice)
 }
 
-// groupByDir groups files by their directory, which is relative to s.base and is empty or ends in a slash. Each group
-// is sorted by name.
+// groupByDir groups files by their directory, which is relative to s.base and is empty or ends in a slash.
 func (s *search) groupByDir(files []source.File) map[string][]source.File {
-	dirs := map[string][]source.File{}
-	for len(files) > 0 {
-		prefix, _ := path.Split(files[0].Name)
-		n := 1
-		for n < len(files) && strings.HasPrefix(files[n].Name, prefix) && strings.IndexByte(files[n].Name[len(prefix):], '/') < 0 {
-			n++
-		}
-		dir, _ := path.Split(s.relPath(files[0]))
-		if dirs[dir] == nil {
-			dirs[dir] = files[:n:n]
-		} else {
-			dirs[dir] = append(dirs[dir], files[:n]...)
-		}
-		files = files[n:]
-	}
-	for dir, group := range dirs {
-		if !source.IsStrictlySorted(group) { // several splits were concatenated
-			dirs[dir] = slices.SortedFunc(slices.Values(group), func(a, b source.File) int { return strings.Compare(a.Name, b.Name) })
-		}
-	}
-	return dirs
+	return filelist.ByDir(files, func(f source.File) string {
+		dir, _ := path.Split(s.relPath(f))
+		return dir
+	})
 }
 
 // treeRoots contains the relative paths of two directories that have files at the same paths below them.
@@ -162,7 +138,7 @@ func shortenedPaths(dir string, dirs map[string][]source.File) (found []string) 
 
 // findRoots removes the trailing elements that two directory paths share, but keeps their common parent.
 func findRoots(original, copy string) treeRoots {
-	parent := commonDir([]string{original, copy})
+	parent := filelist.CommonDir([]string{original, copy})
 	for original != parent && copy != parent {
 		originalDir, originalName := path.Split(strings.TrimSuffix(original, "/"))
 		copyDir, copyName := path.Split(strings.TrimSuffix(copy, "/"))
@@ -176,7 +152,7 @@ func findRoots(original, copy string) treeRoots {
 
 // areUnrelated reports whether neither directory contains the other, and they are not partitions or different splits.
 func areUnrelated(r treeRoots) bool {
-	parent := commonDir([]string{r.original, r.copy})
+	parent := filelist.CommonDir([]string{r.original, r.copy})
 	a, b := r.original[len(parent):], r.copy[len(parent):]
 	if a == "" || b == "" {
 		return false
@@ -216,35 +192,13 @@ func matchFiles(originals, copies []source.File) (pairs []filePair) {
 	return pairs
 }
 
-// hasSameContents reports whether a few evenly spaced files of the tree match their originals.
-func (t *repeatedTree) hasSameContents(ctx context.Context) bool {
+// isCopy reports whether a few evenly spaced files of the tree match their originals.
+func (s *search) isCopy(ctx context.Context, t *repeatedTree) bool {
 	n := min(len(t.pairs), maxComparedFiles)
 	for i := range n {
-		pair := t.pairs[i*len(t.pairs)/n]
-		original, err := readMiddle(ctx, *pair.original)
-		if err != nil { // the error is reported when the file is read later
-			return false
-		}
-		if copy, err := readMiddle(ctx, *pair.copy); err != nil || !bytes.Equal(original, copy) { // runSearch reports a storage failure
+		if pair := t.pairs[i*len(t.pairs)/n]; !s.haveSameContents(ctx, *pair.original, *pair.copy) {
 			return false
 		}
 	}
 	return true
-}
-
-// readMiddle returns up to maxComparedBytes from the middle of f, because different recordings and images often begin
-// with the same silence or border.
-func readMiddle(ctx context.Context, f source.File) ([]byte, error) {
-	key := f
-	key.Name += "#middle" // the plain name is the cache key for the file's first bytes
-	return source.Head(ctx, key, func() ([]byte, error) {
-		r, err := source.Open(source.WithPeeking(ctx), f)
-		if err != nil {
-			return nil, err
-		}
-		defer r.Close()
-		middle := make([]byte, min(f.Size, maxComparedBytes))
-		_, err = io.ReadFull(io.NewSectionReader(r, (f.Size-int64(len(middle)))/2, int64(len(middle))), middle)
-		return middle, err
-	})
 }

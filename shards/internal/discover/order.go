@@ -1,12 +1,12 @@
 package discover
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"slices"
 	"strings"
 
+	"github.com/shardfeed/shardfeed/shards/internal/discover/filelist"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
@@ -35,15 +35,10 @@ func findMisorderedPair(names []string) (first, second string) {
 	last := map[string]string{}
 	for _, name := range names {
 		text := strings.Join(strings.FieldsFunc("/"+name+"/", isDigit), "0")
-		if before := last[text]; before < name && slices.CompareFunc(numbers(before), numbers(name), compareNumbers) > 0 {
+		if before := last[text]; before < name && slices.CompareFunc(numbers(before), numbers(name), filelist.CompareNumbers) > 0 {
 			return before, name
 		}
 		last[text] = name
 	}
 	return "", ""
-}
-
-func compareNumbers(a, b string) int {
-	a, b = strings.TrimLeft(a, "0"), strings.TrimLeft(b, "0")
-	return cmp.Or(len(a)-len(b), cmp.Compare(a, b))
 }

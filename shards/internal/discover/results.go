@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/shardfeed/shardfeed/internal/files/resultdir"
+	"github.com/shardfeed/shardfeed/shards/internal/discover/filelist"
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
@@ -34,11 +35,11 @@ func excludeJobRecords(files []source.File) []source.File {
 			continue
 		}
 		dir, name := path.Split(files[i].Name)
-		if name == resultdir.Checkpoint && filesWithPrefix(files, dir+resultdir.RankFile(0)) != nil {
+		if name == resultdir.Checkpoint && filelist.WithPrefix(files, dir+resultdir.RankFile(0)) != nil {
 			records[dir+resultdir.Checkpoint], records[dir+resultdir.Input] = true, true
 		}
 	}
-	return excludeNames(files, records)
+	return filelist.ExcludeNames(files, records)
 }
 
 // warnUnfinishedJobs warns about each listed directory of results whose job has not finished. Listings omit the

@@ -9,6 +9,7 @@ import (
 	"github.com/shardfeed/shardfeed/internal/base/lazy"
 	"github.com/shardfeed/shardfeed/internal/encoding/stabletext"
 	"github.com/shardfeed/shardfeed/internal/files/splitname"
+	"github.com/shardfeed/shardfeed/shards/internal/discover/filelist"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 )
 
@@ -163,7 +164,7 @@ func inferRule(relPaths []string, filePerSample bool) (r splitRule, unambiguous 
 	if r.matchesAny(relPaths) {
 		return r, true
 	}
-	if dir := commonDir(relPaths); dir != "" { // training_data/ may contain train.csv and test.csv
+	if dir := filelist.CommonDir(relPaths); dir != "" { // training_data/ may contain train.csv and test.csv
 		for _, r := range []splitRule{dirKeywordRule(), fileNameRule} {
 			if r.relativeTo(dir).partitions(relPaths) {
 				return r.relativeTo(dir), true
@@ -187,16 +188,6 @@ func inferRule(relPaths []string, filePerSample bool) (r splitRule, unambiguous 
 	return r, r.isUnambiguous(relPaths, filePerSample)
 }
 
-// stopWords lists generic words in file names that do not describe the content.
-var stopWords = strings.Fields("batch chunk data dataset image images of part set shard split")
-
-// topic returns the descriptive words in a file name, omitting the extension, split keywords and stop words. For
-// example, the topic of "news_train_data.csv" is "news".
-func topic(name string) string {
-	name, _, _ = strings.Cut(name, ".")
-	return strings.Join(slices.DeleteFunc(splitname.Words(name), func(w string) bool { return keywords[w] != "" || slices.Contains(stopWords, w) }), " ")
-}
-
 // isUnambiguous reports whether the split keywords that r finds in relPaths really indicate splits. When only some
 // paths contain a keyword, it may be an ordinary word, as in "train_station" or "blood_test".
 func (r splitRule) isUnambiguous(relPaths []string, filePerSample bool) bool {
@@ -206,7 +197,7 @@ func (r splitRule) isUnambiguous(relPaths []string, filePerSample bool) bool {
 	}
 	topics := map[string]string{} // maps each topic to its split, or to "" for files with no split
 	for _, rel := range unassigned {
-		topics[topic(path.Base(rel))] = ""
+		topics[splitname.Topic(path.Base(rel))] = ""
 	}
 	var hasPlainKeyword, hasSplitPair, hasFlatSplitDir bool
 	for _, rel := range relPaths {
@@ -214,7 +205,7 @@ func (r splitRule) isUnambiguous(relPaths []string, filePerSample bool) bool {
 		if len(splits) == 0 {
 			continue
 		}
-		isFile, fileTopic := element == path.Base(rel), topic(element)
+		isFile, fileTopic := element == path.Base(rel), splitname.Topic(element)
 		if filePerSample && isFile && 2*len(unassigned) > len(relPaths) {
 			return false
 		}
@@ -236,27 +227,4 @@ func (r splitRule) isUnambiguous(relPaths []string, filePerSample bool) bool {
 		}
 	}
 	return hasPlainKeyword && (len(folders) == 0 || len(folders) == 1 && !hasFlatSplitDir)
-}
-
-// commonDir returns the deepest directory that contains all paths. The result is empty or ends in a slash.
-func commonDir(paths []string) (dir string) {
-	for i, p := range paths {
-		if i > 0 && strings.HasPrefix(p, dir) {
-			continue
-		} else if i > 0 {
-			p = p[:commonPrefixLen(dir, p)]
-		}
-		dir, _ = path.Split(p)
-	}
-	return dir
-}
-
-func commonPrefixLen(a, b string) (n int) {
-	for n+8 <= min(len(a), len(b)) && a[n:][:8] == b[n:][:8] {
-		n += 8
-	}
-	for n < min(len(a), len(b)) && a[n] == b[n] {
-		n++
-	}
-	return n
 }

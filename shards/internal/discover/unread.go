@@ -10,8 +10,10 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/shardfeed/shardfeed/shards/internal/discover/filelist"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 	"github.com/shardfeed/shardfeed/shards/internal/format/array"
+	"github.com/shardfeed/shardfeed/shards/internal/format/folder"
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
@@ -38,12 +40,12 @@ func (s *search) reportUnread(ctx context.Context, found []*Found) {
 	var names []string
 	var files []source.File
 	counts := map[string]int{}
-	unread := addNames(nil, s.unread)
+	unread := filelist.AddNames(nil, s.unread)
 	isUnread := func(f *source.File) bool { return unread[f.Name] }
 	areNamed := s.isExplicitFileList()
 	for _, f := range slices.Concat(source.Filter(s.files, isUnread), source.Filter(s.hidden, isUnread)) {
 		isRequested := areNamed && f.Size != 0 && filepath.Base(f.Name) != "index.json"
-		mayBeData := isRequested || isData(f) || IsUnexpectedlyEmpty(f)
+		mayBeData := isRequested || (isData(f) || IsUnexpectedlyEmpty(f)) && s.findClutter(&f).Kind == ""
 		// .idx files hold offsets into token or tar files
 		if mayBeData && path.Ext(f.Name) != ".idx" {
 			names = append(names, f.Name)
@@ -63,6 +65,9 @@ func (s *search) reportUnread(ctx context.Context, found []*Found) {
 		if areNamed {
 			advice = "their names or extensions do not match the format of the other files; " +
 				"set Options.Format if all are text files of one format, or else rename them or open them separately"
+		}
+		if len(found) == 1 {
+			advice = cmp.Or(folder.AdviceForUnread(files, found[0].Files), advice)
 		}
 		message := fmt.Sprintf("%s: some files are not read (%s), such as %s; %s", s.path, strings.Join(endings, ", "), names[0], advice)
 		if len(found) == 1 && mayBeMetadataOnly(found[0], files) {

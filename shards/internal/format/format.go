@@ -84,6 +84,9 @@ type Format struct {
 	// Companions, if not nil, returns the names that the metadata or label file of the named data file can have. None
 	// of them needs to exist.
 	Companions func(name string) []string
+	// ChecksRemoteCompanions indicates that the cache also looks up the companions of remote files whenever it is
+	// opened. That costs requests for each file, so it suits only formats whose datasets have few files.
+	ChecksRemoteCompanions bool
 
 	// Native indicates that the files are Arrow files, which may be accompanied by the manifest and row lengths that
 	// shards.Writer saves.

@@ -120,3 +120,17 @@ func IsImage(head []byte) bool {
 	isWebP := strings.HasPrefix(text, "RIFF") && len(text) > 11 && text[8:12] == "WEBP"
 	return isBMP || isWebP
 }
+
+// HEICAdvice ends the messages about photos in HEIC, the default format of iPhones.
+const HEICAdvice = "HEIC photos are not supported, so convert them to JPEG, for example with heif-convert, and move the originals out"
+
+// IsHEIC reports whether name has the extension of a HEIC or HEIF photo.
+func IsHEIC(name string) bool {
+	ext := Ext(name)
+	return ext == ".heic" || ext == ".heif" || ext == ".hif"
+}
+
+// HasHEIC reports whether any of files is a HEIC photo.
+func HasHEIC(files []source.File) bool {
+	return slices.ContainsFunc(files, func(f source.File) bool { return IsHEIC(f.Name) })
+}

@@ -26,6 +26,8 @@ type Index struct {
 	Format string `json:"format"`
 	// NullsRevision is the result of csv.NullsRevision when the index was built. It is 0 in v0.10 and earlier.
 	NullsRevision int `json:"nulls_revision,omitempty"`
+	// SeparatorRevision is the result of csv.SeparatorRevision when the index was built. It is 0 in v0.11 and earlier.
+	SeparatorRevision int `json:"separator_revision,omitempty"`
 	// InputsKey is a hash of the file listing and the options. If part of an indexing job is rerun, it uses this hash
 	// to detect that the index is already complete.
 	InputsKey string           `json:"made"`

@@ -72,6 +72,7 @@ func (x *indexer) build(ctx context.Context) (*index.Index, error) {
 	all := &index.Index{Format: x.Format.Name, Groups: flat.Groups, Flat: flat.View, Warnings: flat.Warnings, Numbering: x.Numbering}
 	all.FileWarnings = x.FileWarnings
 	all.NullsRevision = csv.NullsRevision(o.Format.CSV)
+	all.SeparatorRevision = csv.SeparatorRevision(o.Format.CSV)
 	all.Options = index.Options{Options: o.Format, Split: o.Split, Config: o.Config, SkipBad: o.SkipBad, Categories: flat.Categories, Missing: o.Retype.Missing}
 	all.Options.NoClasses = o.Format.Classes != nil && len(o.Format.Classes) == 0
 	if all.Lengths, err = x.histograms(ctx, flat); err != nil {

@@ -131,6 +131,9 @@ func (j *Job) describeOptions() string {
 	if revision := csv.NullsRevision(j.Options.Format.CSV); revision > 0 {
 		formatOptions += fmt.Sprint(" nulls ", revision)
 	}
+	if revision := csv.SeparatorRevision(j.Options.Format.CSV); revision > 0 {
+		formatOptions += fmt.Sprint(" separator ", revision)
+	}
 	return stabletext.Sprintf("%s %#v %d %q", formatOptions, j.Options.Retype, j.Options.SkipBad, j.Lengths)
 }
 

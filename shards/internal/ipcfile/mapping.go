@@ -66,7 +66,7 @@ func openRegular(name string) (*os.File, fs.FileInfo, error) {
 	if err != nil {
 		return nil, nil, err
 	}
-	if !info.Mode().IsRegular() {
+	if !disk.IsFile(info) {
 		return nil, nil, fmt.Errorf("%s is not a regular file", name)
 	}
 	f, err := disk.Open(name)

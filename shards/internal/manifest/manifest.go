@@ -74,7 +74,7 @@ func read(path string) (*Manifest, error) {
 	// Opening a pipe could block forever.
 	if info, err := os.Stat(path); err != nil {
 		return nil, err
-	} else if !info.Mode().IsRegular() {
+	} else if !disk.IsFile(info) {
 		return nil, errors.New("the shard list is not a regular file")
 	} else if info.Size() > MaxSize {
 		return nil, fmt.Errorf("the shard list is too large: %d bytes (the limit is %d); "+

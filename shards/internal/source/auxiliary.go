@@ -4,6 +4,8 @@ import (
 	"path"
 	"slices"
 	"strings"
+
+	"github.com/shardfeed/shardfeed/shards/internal/source/internal/glob"
 )
 
 var (
@@ -22,3 +24,6 @@ func IsAuxiliary(name string) bool {
 	}
 	return slices.Contains(auxiliaryExts, ext)
 }
+
+// IsHidden reports whether [List] skips the file at the path rel below a listed directory.
+func IsHidden(rel string) bool { return !glob.Pattern{}.Selects(rel) }

@@ -6,6 +6,7 @@ import (
 	"context"
 	"os"
 
+	"github.com/shardfeed/shardfeed/internal/files/disk"
 	"github.com/shardfeed/shardfeed/internal/files/slashpath"
 )
 
@@ -13,7 +14,7 @@ import (
 // is empty if the entry is not a regular file, or is inaccessible.
 func statRegular(dir *os.File, name string) (size int64, tag string, changeTime int64) {
 	info, err := os.Stat(slashpath.Join(dir.Name(), name))
-	if err != nil || !info.Mode().IsRegular() {
+	if err != nil || !disk.IsFile(info) {
 		return 0, "", 0
 	}
 	f := fileFromInfo(name, info)

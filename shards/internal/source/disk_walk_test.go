@@ -37,3 +37,17 @@ func TestWalkIsSortedAndAgreesWithStat(t *testing.T) {
 		t.Errorf("got %v, %v\nwant %v", got, err, want)
 	}
 }
+
+// On a drive that gives all files the same ID, only another path to the same directory is a cycle.
+func TestEqualFileIDsAreNoCycle(t *testing.T) {
+	top := t.TempDir()
+	info, err := os.Stat(top)
+	if err := errors.Join(err, os.Mkdir(top+"/inner", 0o777)); err != nil {
+		t.Fatal(err)
+	}
+	for name, want := range map[string]bool{top + "/inner/": false, top + "/inner/../": true} {
+		if got := (directory{name, info}).isSameAs(directory{top + "/", info}); got != want {
+			t.Errorf("%s is the same as its ancestor: %v, want %v", name, got, want)
+		}
+	}
+}

@@ -2,6 +2,7 @@ package source
 
 import (
 	"slices"
+	"strings"
 )
 
 // Filter returns the files for which keep returns true, or nil if there are none. It calls keep once per file, in
@@ -27,6 +28,17 @@ func Filter(files []File, keep func(*File) bool) []File {
 		}
 	}
 	return filtered
+}
+
+// CompareNames orders files by name.
+func CompareNames(a, b File) int { return strings.Compare(a.Name, b.Name) }
+
+// Sorted returns files sorted by name. It does not modify files, but the result may alias it.
+func Sorted(files []File) []File {
+	if IsStrictlySorted(files) {
+		return files
+	}
+	return slices.SortedFunc(slices.Values(files), CompareNames)
 }
 
 // IsStrictlySorted reports whether files is sorted by name and has no duplicate names.

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"sync"
 
+	"github.com/shardfeed/shardfeed/internal/files/disk"
 	"github.com/shardfeed/shardfeed/internal/files/inflight"
 	"github.com/shardfeed/shardfeed/shards/internal/source/internal/remote"
 )
@@ -84,7 +85,7 @@ func Revalidate(ctx context.Context, f File) (File, error) {
 	info, err := inflight.FromContext(ctx).Stat(ctx, f.Name)
 	if err != nil {
 		return f, fmt.Errorf("%w (the file is listed in the index %s)", err, p.index.Name)
-	} else if !info.Mode().IsRegular() {
+	} else if !disk.IsFile(info) {
 		return f, fmt.Errorf("%s: %w", f.Name, p.mismatchError("not a regular file"))
 	} else if err := f.checkAgainstIndex(info.Size(), f.Tag); err != nil {
 		return f, fmt.Errorf("%s: %w", f.Name, err)

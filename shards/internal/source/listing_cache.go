@@ -7,7 +7,9 @@ import (
 	"errors"
 	"fmt"
 	"hash/crc32"
+	"io/fs"
 	"os"
+	"path"
 	"slices"
 	"time"
 
@@ -35,16 +37,40 @@ type cachedFile struct {
 // findAllWithFallback lists the remote files that match each of names, and caches the result on disk. If the server
 // is unreachable, it returns the previously cached listing. path is used only in the warning.
 func (l *listing) findAllWithFallback(ctx context.Context, path string, names []string) ([][]File, error) {
+	return withCachedListing(ctx, path, names, "", func(ctx context.Context) ([][]File, error) { return l.findAll(ctx, names) })
+}
+
+// FirstRemoteSibling returns the first of names that exists. They must be in the directory of the remote file f. If the
+// server is unreachable, it returns the size and version that it found last.
+func FirstRemoteSibling(ctx context.Context, f File, names []string) (File, error) {
+	found, err := withCachedListing(ctx, names[0], names[:1], "sibling", func(ctx context.Context) (_ [][]File, err error) {
+		var sibling File
+		for _, name := range names {
+			if sibling, err = Sibling(ctx, f, path.Base(name)); !errors.Is(err, fs.ErrNotExist) {
+				break
+			}
+		}
+		return [][]File{{sibling}}, err
+	})
+	if err != nil {
+		return File{}, err
+	}
+	return found[0][0], nil
+}
+
+// withCachedListing calls find, which returns a slice of files for each of names, and caches the result under those
+// names and purpose. If the server is unreachable, it returns the cached result. path is used only in the warning.
+func withCachedListing(ctx context.Context, path string, names []string, purpose string, find func(context.Context) ([][]File, error)) ([][]File, error) {
 	var key []string
 	for _, name := range names {
 		key = append(key, identity(name))
 	}
-	file := listingsPath(ctx, digest(key...)+".list")
+	file := listingsPath(ctx, digest(key...)+purpose+".list")
 	info, statErr := os.Stat(file)
 	if statErr == nil {
 		ctx = remote.WithFallback(ctx)
 	}
-	found, err := l.findAll(ctx, names)
+	found, err := find(ctx)
 	if err == nil && !slices.ContainsFunc(found, func(files []File) bool { return files == nil }) { // no file was skipped as lost
 		storeListing(file, found)
 	}

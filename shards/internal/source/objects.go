@@ -2,7 +2,6 @@ package source
 
 import (
 	"bytes"
-	"cmp"
 	"context"
 	"crypto/sha256"
 	"errors"
@@ -61,7 +60,7 @@ func Objects(ctx context.Context, prefix string) ([]File, error) {
 	if err != nil {
 		return nil, remote.MaskNotExist(err)
 	}
-	slices.SortFunc(files, func(a, b File) int { return cmp.Compare(a.Name, b.Name) })
+	slices.SortFunc(files, CompareNames)
 	return files, nil
 }
 

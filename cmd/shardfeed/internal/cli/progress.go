@@ -6,6 +6,7 @@ import (
 	"strings"
 	"sync"
 	"time"
+	"unicode/utf8"
 
 	"github.com/spf13/cobra"
 	"golang.org/x/term"
@@ -26,6 +27,7 @@ type ProgressBar struct {
 	startTime   time.Time
 	initialDone int       // value of done in the first call to Set, which includes work from earlier runs
 	lastDrawn   time.Time // when the line was last drawn; zero if it has been cleared
+	drawnWidth  int       // the number of characters in the line on the screen
 	nextLogTime time.Time // when to log next if standard error is not a terminal
 }
 
@@ -51,7 +53,15 @@ func (b *ProgressBar) Show(line string) {
 		return
 	}
 	b.lastDrawn = time.Now()
-	fmt.Fprint(os.Stderr, "\r", Truncate(printable.Line(line), ScreenWidth-1), "\x1b[K")
+	b.overwrite(Truncate(printable.Line(line), ScreenWidth-1))
+}
+
+// overwrite replaces the terminal's current line with text. It pads with spaces, because Windows' classic console would
+// print an escape sequence.
+func (b *ProgressBar) overwrite(text string) {
+	width := utf8.RuneCountInString(text)
+	fmt.Fprint(os.Stderr, "\r", text, strings.Repeat(" ", max(0, b.drawnWidth-width)))
+	b.drawnWidth = width
 }
 
 func (b *ProgressBar) log(line string) {
@@ -68,7 +78,8 @@ func (b *ProgressBar) log(line string) {
 func (b *ProgressBar) Clear() {
 	b.nextLogTime = time.Time{}
 	if !b.lastDrawn.IsZero() {
-		fmt.Fprint(os.Stderr, "\r\x1b[K")
+		b.overwrite("")
+		fmt.Fprint(os.Stderr, "\r")
 		b.lastDrawn = time.Time{}
 	}
 }

@@ -9,6 +9,7 @@ import (
 	"runtime"
 	"slices"
 
+	"github.com/shardfeed/shardfeed/internal/files/disk"
 	"github.com/shardfeed/shardfeed/shards/images"
 	"github.com/shardfeed/shardfeed/shards/images/augment"
 )
@@ -160,7 +161,7 @@ func (s *imageServer) readFile(ctx context.Context, path string, buffer *bytes.B
 	if err != nil {
 		return nil, err
 	}
-	if !info.Mode().IsRegular() || info.Size() > largest {
+	if !disk.IsFile(info) || info.Size() > largest {
 		return nil, errors.New("the image must be a regular file no larger than 1 GiB")
 	}
 	buffer.Reset()

@@ -19,6 +19,7 @@ from contextlib import ExitStack, contextmanager
 from typing import TYPE_CHECKING, Any
 
 from ..._base.frames import socket_pair
+from ..._base.system import is_linux
 from ..._feed.calls import Calls
 from ..monitoring.diagnostics import Diagnostics
 from ..tasks.context import Task, WorkerSpec
@@ -106,6 +107,9 @@ class WorkerGroup:
             calls = _connect_reader(connect, number, to_close)
             worker.process = TemplateChild(parent.channel, child_socket, lifeline, calls, new_config(worker))
             self._start_polling(worker)
+            # macOS may shut down a socket in transit if no process has it open, so keep ours until the worker exists.
+            if not is_linux():
+                worker.has_started()
 
     @contextmanager
     def _new_worker(

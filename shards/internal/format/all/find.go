@@ -84,7 +84,7 @@ func (s *detector) try(ctx context.Context, f *format.Format) error {
 	case s.isCertain && f.Name == s.best.Name: // for example, both .json and .jsonl files
 		s.bestFiles = format.FilterByName(s.files, func(name string) bool { return s.best.HasSuffix(name) || f.HasSuffix(name) })
 	case s.isCertain:
-		return mixedFormatsError(s.best, s.bestFiles, f, candidates)
+		return mixedFormatsError(ctx, s.files, s.best, s.bestFiles, f, candidates)
 	default:
 		s.best, s.isCertain = f, !mayBeMetadata
 		s.bestFiles = format.FilterByName(s.files, format.MemoizeByExt(func(name string) bool { return f.HasSuffix(name) || isSidecar(f, name) }))

@@ -20,16 +20,17 @@ import (
 // A file starts with two zero bytes, one byte for the value type, and one byte for the number of dimensions. The
 // dimensions follow as big-endian uint32, and then the values, which are also big-endian.
 var IDX = &format.Format{
-	Name:          "idx",
-	Version:       Version,
-	Suffixes:      []string{"-ubyte", ".idx"},
-	Sniff:         isIDX,
-	ShortMagic:    true,
-	Open:          openIDX,
-	Divide:        groupImagesWithLabels,
-	ReadsSiblings: true,
-	Companions:    labelCompanions,
-	Flat:          format.Always,
+	Name:                   "idx",
+	Version:                Version,
+	Suffixes:               []string{"-ubyte", ".idx"},
+	Sniff:                  isIDX,
+	ShortMagic:             true,
+	Open:                   openIDX,
+	Divide:                 groupImagesWithLabels,
+	ReadsSiblings:          true,
+	Companions:             labelCompanions,
+	ChecksRemoteCompanions: true,
+	Flat:                   format.Always,
 }
 
 var idxTypes = map[byte]batch.Type{8: batch.Uint8, 9: batch.Int8, 11: batch.Int16, 12: batch.Int32, 13: batch.Float32, 14: batch.Float64}

@@ -49,7 +49,7 @@ func (t *rowReader) discard(n int) {
 
 // findHeader detects the CSV dialect, and skips any title or metadata lines before the table.
 func (t *rowReader) findHeader(ctx context.Context) error {
-	t.separator = t.opts.separator
+	t.separator, t.tabsSeparate = t.opts.separator, t.opts.tabsSeparate
 	if m := separatorLine().FindSubmatch(t.Text); m != nil {
 		t.separator = cmp.Or(t.separator, m[1][0])
 		t.discard(len(m[0]))
@@ -58,7 +58,7 @@ func (t *rowReader) findHeader(ctx context.Context) error {
 		line, err := t.Record(ctx, text.EndOfLine)
 		if err != nil {
 			return err
-		} else if t.Line > t.opts.skipFirst && !t.opts.skipLines[t.Line] && !isBlankLine(line) {
+		} else if t.Line > t.opts.skipFirst && !t.opts.skipLines[t.Line] && !isBlankLine(t.withSpaces(line)) {
 			above--
 		}
 	}
@@ -68,7 +68,7 @@ func (t *rowReader) findHeader(ctx context.Context) error {
 	}
 	l := t.csv.layout.Load()
 	if l == nil || l.headSize != len(head) || t.csv.quoting.Load() != 0 {
-		l = t.detectLayout(newHead(head), whole, cmp.Or(t.opts.quoting, quoting(t.csv.quoting.Load())))
+		l = t.detectLayout(newHead(t.withSpaces(head)), whole, cmp.Or(t.opts.quoting, quoting(t.csv.quoting.Load())))
 		t.csv.layout.Store(l)
 	}
 	t.dialect = l.dialect
@@ -100,6 +100,14 @@ func (t *rowReader) findHeader(ctx context.Context) error {
 		t.notation.decimal = cmp.Or(t.notation.decimal, '.')
 	}
 	return nil
+}
+
+// withSpaces returns text with a space for each tab that counts as one, for the heuristics that inspect a file's layout.
+func (d dialect) withSpaces(text []byte) []byte {
+	if !d.hasSeparatingTab(text) {
+		return text
+	}
+	return bytes.ReplaceAll(text, []byte("\t"), []byte(" "))
 }
 
 // warnIfTabsAreIgnored warns if the table that begins with head gets a single column, although at least half of its
@@ -145,7 +153,7 @@ func (t *rowReader) detectLayout(head fileHead, isWholeFile bool, known quoting)
 	head.usesBackslash = known.usesBackslash()
 	isSeparatorGuessed := t.separator == 0
 	l := &layout{headSize: len(head.text), tableOffset: t.detectSeparator(head)}
-	l.separator = t.separator
+	l.separator, l.tabsSeparate = t.separator, t.tabsSeparate
 	if l.tableOffset > 0 {
 		head = newHead(head.text[l.tableOffset:])
 	}

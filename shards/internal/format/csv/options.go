@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"reflect"
 	"slices"
 	"strconv"
 	"strings"
@@ -17,17 +18,18 @@ import (
 
 // options is the parsed form of Options.CSV. Settings that the user omits are detected from the file.
 type options struct {
-	raw        map[string]string
-	separator  byte
-	quoting    quoting
-	header     int // the number of rows before the header, or -1 if there is no header
-	skipFirst  int
-	skipLines  map[int]bool // the 1-based numbers of the lines to skip
-	skipFooter int
-	skipSpace  bool
-	keepEmpty  bool
-	encoding   encoding.Encoding // nil means UTF-8, or UTF-16 with a byte order mark
-	notation   notation
+	raw          map[string]string
+	separator    byte
+	tabsSeparate bool // see dialect
+	quoting      quoting
+	header       int // the number of rows before the header, or -1 if there is no header
+	skipFirst    int
+	skipLines    map[int]bool // the 1-based numbers of the lines to skip
+	skipFooter   int
+	skipSpace    bool
+	keepEmpty    bool
+	encoding     encoding.Encoding // nil means UTF-8, or UTF-16 with a byte order mark
+	notation     notation
 }
 
 // isSet reports whether the user specified the setting named key.
@@ -55,10 +57,50 @@ func parseOptions(given map[string]string) (*options, error) {
 	return o, nil
 }
 
+// anyWhitespace is the value of the setting sep that stands for any run of spaces and tabs, as in pandas.
+const anyWhitespace = `\s+`
+
+// SeparatorRevision returns 1 if the separator in settings may give other fields than it did up to v0.11, which did not
+// split at tabs, and 0 otherwise. A nonzero revision is part of the keys of cache entries, write jobs and indexes.
+func SeparatorRevision(settings map[string]string) int {
+	if settings["sep"] == anyWhitespace {
+		return 1
+	}
+	return 0
+}
+
+// Agree reports whether stored has each setting in given, with the same meaning. The spelling may differ, as it does
+// between Python and the command.
+func Agree(given, stored map[string]string) bool {
+	for key, value := range given {
+		other, ok := stored[key]
+		if value != other && !(ok && haveSameMeaning(key, value, other)) {
+			return false
+		}
+	}
+	return true
+}
+
+func haveSameMeaning(key, a, b string) bool {
+	var parsed [2]options
+	for i, value := range []string{a, b} {
+		o := &parsed[i]
+		o.skipLines = map[int]bool{}
+		if o.set(key, value) != nil {
+			return false
+		}
+		maps.DeleteFunc(o.skipLines, func(line int, _ bool) bool { return line <= o.skipFirst })
+		o.notation.nulls = slices.Compact(slices.Sorted(slices.Values(o.notation.nulls)))
+		o.notation.nullNumbers = slices.Compact(slices.Sorted(slices.Values(o.notation.nullNumbers)))
+	}
+	return reflect.DeepEqual(parsed[0], parsed[1])
+}
+
 func (o *options) set(key, value string) (err error) {
 	switch key {
 	case "sep":
-		value = unescapeSetting(strings.ReplaceAll(value, `\s+`, " "))
+		o.tabsSeparate = value == anyWhitespace
+		value = unescapeSetting(strings.ReplaceAll(value, anyWhitespace, " "))
 		if len(value) != 1 || strings.ContainsAny(value, "\"\r\n\x00") {
 			return errors.New("the separator must be a single ASCII character other than a double quote, line break or NUL")
 		}

@@ -17,6 +17,12 @@ func (d dialect) supportsFastScan() bool {
 	return useScanner && d.separator < utf8.RuneSelf && strings.IndexByte("\x00\"\r\n", d.separator) < 0
 }
 
+// hasSeparatingTab reports whether rows contain a tab that separates fields like a space. Package csvscan knows only
+// one separator.
+func (d dialect) hasSeparatingTab(rows []byte) bool {
+	return d.tabsSeparate && bytes.IndexByte(rows, '\t') >= 0
+}
+
 // fastScanSyntax returns the CSV features that package csvscan may accept for this dialect, because it parses them
 // exactly as the general parser does.
 func (d dialect) fastScanSyntax() (allowed csvscan.Syntax) {
@@ -65,7 +71,7 @@ func (t *rowReader) appendRowsFast(p *text.Segment, size int) {
 	taken := 0
 	for _, end := range s.Ends {
 		row := t.Text[taken:end]
-		if end > limit || t.mayBeEmpty(row) {
+		if end > limit || t.mayBeEmpty(row) || t.hasSeparatingTab(row) {
 			break
 		}
 		t.Line = t.Lines.NextLine

@@ -34,6 +34,9 @@ func (r *runDecoder) decodeRun(p *text.Segment, first, maxRows int) int {
 		return 0
 	}
 	begin, s := p.Ends[first-1], &r.scanner
+	if r.split.hasSeparatingTab(p.Text[begin:p.Ends[first+maxRows-1]]) {
+		return 0
+	}
 	s.Separator = r.split.separator
 	s.Fields = len(r.columns)
 	s.Allowed = r.split.fastScanSyntax()

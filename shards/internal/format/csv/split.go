@@ -31,6 +31,7 @@ func (q quoting) isSettled() bool { return q == doubledQuotes || q >= backslashQ
 // dialect specifies how CSV rows are split into fields.
 type dialect struct {
 	separator         byte // a space matches any run of spaces
+	tabsSeparate      bool // whether tabs count as spaces; only set if the separator is a space
 	quoting           quoting
 	skipSpace         bool // whether leading spaces are removed from fields
 	trimTrailingSpace bool // whether trailing spaces are removed from fields
@@ -87,8 +88,12 @@ func (s *splitter) split(text []byte) int {
 	s.hasTextAfterQuote = false
 	s.hasLoneBackslash = false
 	separator, skipSpace := s.separator, s.skipSpace || s.separator == ' '
+	otherSeparator, otherSpace := separator, byte(' ')
+	if s.tabsSeparate {
+		otherSeparator, otherSpace = '\t', '\t'
+	}
 	for i := 0; ; i++ {
-		for skipSpace && i < len(text) && text[i] == ' ' {
+		for skipSpace && i < len(text) && (text[i] == ' ' || text[i] == otherSpace) {
 			i++
 		}
 		var value []byte
@@ -102,7 +107,7 @@ func (s *splitter) split(text []byte) int {
 			s.numQuoted++
 		}
 		rest := i
-		for i < len(text) && text[i] != separator && text[i] != '\n' {
+		for i < len(text) && text[i] != separator && text[i] != otherSeparator && text[i] != '\n' {
 			i++
 		}
 		if i == len(text) {

@@ -121,7 +121,7 @@ func (t *rowReader) nextRow(ctx context.Context) ([]byte, error) {
 				t.checkGap(gapLine)
 			}
 			return row, nil
-		case isBlankLine(row):
+		case isBlankLine(t.withSpaces(row)):
 			gapLine = cmp.Or(gapLine, t.Line)
 			if len(t.names) == 1 && t.opts.keepEmpty {
 				return newline, nil
@@ -149,7 +149,7 @@ func (t *rowReader) isEmptyRow(text []byte) bool {
 		return !slices.ContainsFunc(t.fields, func(field []byte) bool { return len(field) > 0 })
 	}
 	for _, c := range text {
-		isSpace := c == ' ' || c == '\r' || c == '\n'
+		isSpace := c == ' ' || c == '\r' || c == '\n' || c == '\t' && t.tabsSeparate
 		if !isSpace && c != t.separator {
 			return false
 		}

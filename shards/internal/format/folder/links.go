@@ -8,6 +8,7 @@ import (
 	"path"
 	"slices"
 	"strings"
+	"unicode/utf8"
 
 	"golang.org/x/text/unicode/norm"
 
@@ -40,7 +41,8 @@ type pathResolver struct {
 	columns     map[string]mediaColumn // the columns whose paths are replaced by files, by original name
 	skipped     map[metadataRow]bool   // the rows that are skipped because a file is missing
 
-	keepsPaths bool // whether the metadata has a file_name column that is kept as text
+	hasUndecodedNames bool // whether the name of a media file is not valid UTF-8
+	keepsPaths        bool // whether the metadata has a file_name column that is kept as text
 }
 
 // metadataRow identifies a row of metadata.
@@ -76,6 +78,7 @@ func newPathResolver(
 			continue
 		}
 		l.indexByName[f.Name] = i
+		l.hasUndecodedNames = l.hasUndecodedNames || !utf8.ValidString(f.Name)
 		composed := norm.NFC.String(f.Name) // macOS stores file names in decomposed Unicode form
 		if _, ok := l.indexByName[composed]; !ok {
 			l.indexByName[composed] = i
@@ -205,7 +208,13 @@ func (l *pathResolver) missingFileError(m *metadataBlock, row int, name string) 
 	if medium == nil {
 		medium = cmp.Or(format.MainMediaType(l.files), format.ImageMedia)
 	}
-	return &format.RowError{File: m.file.Name, Row: m.firstRow + row, Err: fmt.Errorf("cannot find %s %q relative to the metadata file", medium.Column, name)}
+	err := fmt.Errorf("cannot find %s %q relative to the metadata file", medium.Column, name)
+	if format.IsHEIC(name) {
+		err = fmt.Errorf("cannot read the image %q; %s, and update the metadata file", name, format.HEICAdvice)
+	} else if l.hasUndecodedNames {
+		err = fmt.Errorf("%w; some file names are not UTF-8, so %s", err, unzipWithEncodingAdvice)
+	}
+	return &format.RowError{File: m.file.Name, Row: m.firstRow + row, Err: err}
 }
 
 // lookup resolves name, a path relative to the directory of m's metadata file, to an index in l.files.

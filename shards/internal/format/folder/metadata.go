@@ -12,6 +12,7 @@ import (
 	"strings"
 
 	"github.com/shardfeed/shardfeed/internal/base/parallel"
+	"github.com/shardfeed/shardfeed/internal/files/clutter"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 	"github.com/shardfeed/shardfeed/shards/internal/format/csv"
 	"github.com/shardfeed/shardfeed/shards/internal/format/json"
@@ -174,13 +175,13 @@ func (d *folder) readMetadata(ctx context.Context, f source.File) (blocks []*met
 }
 
 // warnAboutUnreadFiles warns about the files that are in allFiles but not in readFiles. The warning counts them by
-// extension, and ends with advice.
+// extension, and ends with advice, unless a more specific remedy applies. It ignores clutter.
 func warnAboutUnreadFiles(ctx context.Context, allFiles, readFiles []source.File, advice string) {
 	isRead, counts := map[string]bool{}, map[string]int{}
 	for _, f := range readFiles {
 		isRead[f.Name] = true
 	}
-	unread := format.FilterByName(allFiles, func(name string) bool { return !isRead[name] })
+	unread := source.Filter(allFiles, func(f *source.File) bool { return !isRead[f.Name] && clutter.Find(f.Below()).Kind == "" })
 	for _, f := range unread {
 		counts[format.Ext(f.Name)]++
 	}
@@ -190,6 +191,6 @@ func warnAboutUnreadFiles(ctx context.Context, allFiles, readFiles []source.File
 	}
 	if len(unread) > 0 {
 		format.Warn(ctx, fmt.Sprintf("%s: some files were not read (%s); %s",
-			format.SummarizeNames(unread[0].Name, len(unread)), strings.Join(list, ", "), advice))
+			format.SummarizeNames(unread[0].Name, len(unread)), strings.Join(list, ", "), cmp.Or(AdviceForUnread(unread, readFiles), advice)))
 	}
 }

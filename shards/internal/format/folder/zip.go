@@ -21,7 +21,7 @@ import (
 var Zips = &format.Format{
 	Name:           "zip",
 	Version:        Version,
-	ChecksVersion:  checksVersion,
+	ChecksVersion:  checksVersion + 1,
 	Suffixes:       []string{".zip"},
 	Open:           openZips,
 	ArchiveClasses: zipClasses,
@@ -31,8 +31,9 @@ var Zips = &format.Format{
 
 // zipEntry identifies a file inside a zip archive.
 type zipEntry struct {
-	archive *format.File
-	index   int
+	archive  *format.File
+	index    int
+	checksum uint32 // the CRC-32 of the contents
 }
 
 var (
@@ -47,7 +48,11 @@ func openZips(ctx context.Context, set *format.Set) ([]format.Part, error) {
 	} else if d == nil {
 		return array.NPZ.Open(ctx, set)
 	}
-	return d.open(ctx)
+	parts, err := d.open(ctx)
+	for _, warning := range DoubtfulClasses(set.Files[0].Name, d.classes, d.Files) {
+		format.Warn(ctx, warning)
+	}
+	return parts, err
 }
 
 func zipClasses(ctx context.Context, archives []source.File) ([]string, error) {
@@ -65,15 +70,17 @@ func newZipFolder(ctx context.Context, set *format.Set) (*folder, error) {
 	inner := *set
 	inner.Refs = false
 	d := &folder{Set: &inner, zipEntries: map[string]zipEntry{}}
-	var all []source.File
+	var all, skipped []source.File
 	for _, f := range set.Files {
-		files, err := d.listArchive(ctx, &format.File{File: f})
+		files, hidden, err := d.listArchive(ctx, &format.File{File: f})
 		if err != nil {
 			return nil, err
 		}
-		all = append(all, files...)
+		all, skipped = append(all, files...), append(skipped, hidden...)
 	}
 	switch m := format.MainMediaType(all); {
+	case m == nil && format.HasHEIC(all) && format.FilterByName(all, array.NPY.HasSuffix) == nil:
+		return nil, fmt.Errorf("%s: the archive contains no readable media files; %s", all[0].Root, format.HEICAdvice)
 	case m == nil:
 		return nil, nil
 	case len(format.FilterByName(all, isMetadata)) > 0:
@@ -90,41 +97,50 @@ func newZipFolder(ctx context.Context, set *format.Set) (*folder, error) {
 			common = path.Dir(common)
 		}
 	}
+	warnAboutPlaceholders(ctx, slices.Concat(all, skipped))
+	warnAboutUndecodedNames(ctx, all)
 	for i := range d.Files {
 		if common != "." {
 			d.Files[i].Root += "/" + common
 		}
 	}
+	d.warnIfUnpackedDiffers(ctx, skipped, common)
+	d.warnAboutSecondCopies(ctx)
 	d.isFlat = !slices.ContainsFunc(d.Files, func(f source.File) bool { return strings.Contains(f.Below(), "/") })
 	return d, nil
 }
 
-// listArchive lists the files in a zip archive as if it were a directory, and records them in d.zipEntries.
-func (d *folder) listArchive(ctx context.Context, in *format.File) (files []source.File, err error) {
+// listArchive lists the files in a zip archive as if it were a directory, and records them in d.zipEntries. It
+// returns hidden and auxiliary files separately.
+func (d *folder) listArchive(ctx context.Context, in *format.File) (files, skipped []source.File, err error) {
 	z, err := in.OpenZip(ctx)
 	if err != nil {
-		return nil, err
+		return nil, nil, err
 	}
 	defer z.Close()
 	split := ""
 	for i, entry := range z.File {
 		name := path.Clean("/" + strings.ReplaceAll(entry.Name, `\`, "/"))
-		if !entry.Mode().IsRegular() || hiddenEntry().MatchString(name) || format.IsAuxiliary(name) {
+		if !entry.Mode().IsRegular() {
+			continue
+		}
+		if hiddenEntry().MatchString(name) || format.IsAuxiliary(name) {
+			skipped = append(skipped, source.File{Name: in.Name + name, Root: in.Name})
 			continue
 		}
 		if m := splitEntry().FindStringSubmatch(name); m != nil {
 			split = cmp.Or(split, m[1])
 			if split != m[1] {
-				return nil, in.Err(fmt.Errorf("the archive contains multiple splits (%s and %s); "+
+				return nil, nil, in.Err(fmt.Errorf("the archive contains multiple splits (%s and %s); "+
 					"unzip it and open a single split", split, m[1]))
 			}
 		}
-		d.zipEntries[in.Name+name] = zipEntry{in, i}
+		d.zipEntries[in.Name+name] = zipEntry{in, i, entry.CRC32}
 		files = append(files, source.File{Name: in.Name + name, Root: in.Name, Size: int64(min(entry.UncompressedSize64, format.MaxBlockBytes+1))})
 	}
 	slices.Reverse(files) // if several entries have the same name, the last one wins
-	slices.SortStableFunc(files, func(a, b source.File) int { return cmp.Compare(a.Name, b.Name) })
-	return slices.CompactFunc(files, func(a, b source.File) bool { return a.Name == b.Name }), nil
+	slices.SortStableFunc(files, source.CompareNames)
+	return slices.CompactFunc(files, func(a, b source.File) bool { return a.Name == b.Name }), skipped, nil
 }
 
 // extract copies the zip entry f into dir, and returns the extracted file as a one-element list.

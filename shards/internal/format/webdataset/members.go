@@ -12,6 +12,7 @@ import (
 	"strings"
 
 	"github.com/shardfeed/shardfeed/internal/base/lazy"
+	"github.com/shardfeed/shardfeed/internal/files/clutter"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
@@ -98,13 +99,14 @@ func forEachMemberByKey(ctx context.Context, file *format.File, visit func(tarMe
 	return err
 }
 
-// walkTar calls visit for each sample file in archive, and warns about links and files without an extension. It reads
-// to the end of the input, so that any trailing checksum is verified.
+// walkTar calls visit for each sample file in archive, and warns about clutter, links and files without an extension.
+// It reads to the end of the input, so that any trailing checksum is verified.
 func walkTar(ctx context.Context, file *format.File, archive io.ReadSeeker, visit func(tarMember) error) error {
 	in := &positionReader{ReadSeeker: archive}
 	_, err := in.Seek(0, io.SeekCurrent)
 	isSeekable, files := err == nil, tar.NewReader(in)
 	firstSkipped, numSkipped := "", 0
+	warnedKinds := map[clutter.Kind]bool{}
 	for ctx.Err() == nil {
 		h, err := files.Next()
 		if err == io.EOF && !in.eof { // the archive has a proper end marker
@@ -116,8 +118,14 @@ func walkTar(ctx context.Context, file *format.File, archive io.ReadSeeker, visi
 			continue
 		}
 		parts := memberName().FindStringSubmatch(h.Name)
-		if parts == nil || h.Typeflag != tar.TypeReg {
-			if !strings.HasPrefix(path.Base(h.Name), ".") && !format.IsAuxiliary(h.Name) {
+		isSample, found := parts != nil && h.Typeflag == tar.TypeReg, clutter.Find(h.Name)
+		// Warn at once, because the row of such a file may end the read.
+		if found.Kind != "" && (isSample || found.Kind == clutter.Placeholder) && !warnedKinds[found.Kind] {
+			warnedKinds[found.Kind] = true
+			format.Warn(ctx, clutterWarning(file.Name, h.Name, found))
+		}
+		if !isSample {
+			if !strings.HasPrefix(path.Base(h.Name), ".") && !format.IsAuxiliary(h.Name) && found.Kind == "" {
 				firstSkipped, numSkipped = cmp.Or(firstSkipped, h.Name), numSkipped+1
 			}
 			continue
@@ -146,6 +154,15 @@ func walkTar(ctx context.Context, file *format.File, archive io.ReadSeeker, visi
 		format.Warn(ctx, warning)
 	}
 	return nil
+}
+
+// clutterWarning returns the warning for a member of archive that is a placeholder, or other clutter that is read.
+func clutterWarning(archive, member string, found clutter.Match) string {
+	member = strings.TrimPrefix(path.Clean("/"+member), "/")
+	if found.Kind == clutter.Placeholder {
+		return format.PlaceholderWarning(archive+"/"+member, 1)
+	}
+	return format.ClutterWarning(archive+"/"+member, 1, found, format.IsSkippedInDirectory(member))
 }
 
 // positionReader wraps an io.ReadSeeker, and tracks the current offset and whether a read has hit EOF.

@@ -29,7 +29,7 @@ const Version = 0 + array.Version + json.Version
 var Format = &format.Format{
 	Name:          "webdataset",
 	Version:       Version,
-	ChecksVersion: 2,
+	ChecksVersion: 3,
 	Suffixes:      []string{".tar"},
 	Sniff:         isTar,
 	Open:          open,

@@ -110,7 +110,9 @@ func (e *encoder) writeImage(file []byte, column string, rgb bool) error {
 	mode := pillowModes[d.Mode]
 	if d.Height == 0 {
 		size, err := d.Size(file)
-		if err != nil {
+		if err != nil && !isJPEG(file) && !isPNG(file) {
+			return e.writeRejectedImage(file, column, mode, err)
+		} else if err != nil {
 			return err
 		}
 		if size.X*size.Y > maxPixels && mode == "RGB" && has8Bits(file) { // Pillow would silently clip higher bit depths
@@ -140,8 +142,8 @@ func (e *encoder) writeImage(file []byte, column string, rgb bool) error {
 	return e.writeRejectedImage(file, column, mode, err)
 }
 
-// writeRejectedImage encodes an image file that Go failed to decode, together with decodeErr. Python raises the error
-// unless Pillow's LOAD_TRUNCATED_IMAGES is set, in which case it tries Pillow. If falling back to Pillow is not
+// writeRejectedImage encodes an image file that Go failed to decode, together with decodeErr. Python tries Pillow,
+// and otherwise raises the error; see decode_rejected_image. If falling back to Pillow is not
 // possible, writeRejectedImage returns decodeErr.
 func (e *encoder) writeRejectedImage(file []byte, column, mode string, decodeErr error) error {
 	wouldClip := isPNG(file) && !has8Bits(file)

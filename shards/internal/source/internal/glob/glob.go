@@ -7,6 +7,8 @@ import (
 	"path"
 	"slices"
 	"strings"
+
+	"github.com/shardfeed/shardfeed/internal/files/clutter"
 )
 
 // Pattern is a parsed glob pattern that selects files under the directory Base. If it matches a directory, it selects
@@ -137,9 +139,12 @@ func (p Pattern) step(states []int, name string, hidden bool) (next []int) {
 	return next
 }
 
-// Hides reports whether rel is in a directory that p skips, but whose files source.ListAll returns as hidden. If rel
-// is itself a directory, it must end in a slash.
+// Hides reports whether rel is in a directory that p skips, but whose files source.ListAll returns as hidden. So is
+// iCloud's placeholder for a file that p selects. If rel is itself a directory, it must end in a slash.
 func (p Pattern) Hides(rel string) bool {
+	if target, ok := clutter.ICloudTarget(rel); ok && p.Selects(target) {
+		return !p.Selects(rel)
+	}
 	for begin := 0; ; {
 		name, _, ok := strings.Cut(rel[begin:], "/")
 		if !ok {

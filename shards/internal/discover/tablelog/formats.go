@@ -1,4 +1,4 @@
-package discover
+package tablelog
 
 import (
 	"context"
@@ -31,7 +31,7 @@ type tableFormat struct {
 	onlyParquet       bool // whether the data files must be Parquet files
 
 	// check returns nil if the log confirms that every row in the table's data files is live.
-	check func(context.Context, *lakehouseTable) error
+	check func(context.Context, *Table) error
 	// refuses indicates that a directory that fails the check is an error instead of a warning.
 	refuses bool
 	// partitionsDir is the directory that contains the partitions, if that is not the root.
@@ -99,7 +99,7 @@ func tableFormats() []*tableFormat {
 			dataDir:     lazy.Regexp(`^` + partitionsPattern + `bucket-\w+/$`),
 			dataName:    uuidName,
 			onlyParquet: true,
-			check: func(context.Context, *lakehouseTable) error {
+			check: func(context.Context, *Table) error {
 				return errors.New("its files may contain deleted or overwritten rows, and reading its manifests is not supported")
 			},
 		},

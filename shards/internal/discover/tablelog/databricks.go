@@ -1,4 +1,4 @@
-package discover
+package tablelog
 
 import (
 	"context"
@@ -11,6 +11,7 @@ import (
 
 	"github.com/shardfeed/shardfeed/internal/base/lazy"
 	"github.com/shardfeed/shardfeed/internal/base/parallel"
+	"github.com/shardfeed/shardfeed/shards/internal/discover/filelist"
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
@@ -27,10 +28,10 @@ const (
 )
 
 // checkDatabricks verifies that each of t's data files was committed by its job, and not removed by a later one.
-func checkDatabricks(ctx context.Context, t *lakehouseTable) error {
-	dataByDir := filesByDir(source.Filter(t.data, func(f *source.File) bool { return databricksData().MatchString(path.Base(f.Name)) }))
+func checkDatabricks(ctx context.Context, t *Table) error {
+	dataByDir := filelist.ByDir(source.Filter(t.data, func(f *source.File) bool { return databricksData().MatchString(path.Base(f.Name)) }), dirOf)
 	dirs := slices.Sorted(maps.Keys(dataByDir))
-	markersByDir := filesByDir(listMarkers(ctx, t.dir, dirs))
+	markersByDir := filelist.ByDir(listMarkers(ctx, t.dir, dirs), dirOf)
 	staleByDir := make([][]string, len(dirs))
 	err := parallel.For(ctx, len(dirs), parallel.Requests, func(ctx context.Context, i int) (err error) {
 		staleByDir[i], err = findStaleFiles(ctx, dataByDir[dirs[i]], markersByDir[dirs[i]])
@@ -46,13 +47,9 @@ func checkDatabricks(ctx context.Context, t *lakehouseTable) error {
 	return fmt.Errorf("the %s and %s files show that some files are uncommitted or were deleted (%s)", startedPrefix, committedPrefix, listNames(stale))
 }
 
-func filesByDir(files []source.File) map[string][]source.File {
-	byDir := map[string][]source.File{}
-	for _, f := range files {
-		dir, _ := path.Split(f.Name)
-		byDir[dir] = append(byDir[dir], f)
-	}
-	return byDir
+func dirOf(f source.File) string {
+	dir, _ := path.Split(f.Name)
+	return dir
 }
 
 // literalPattern turns a directory's name into a glob pattern that matches it.
@@ -107,7 +104,7 @@ func findStaleFiles(ctx context.Context, data, markers []source.File) (stale []s
 func readCommits(ctx context.Context, markers []source.File) (isAdded, isRemoved map[string]bool, err error) {
 	commits := make([]struct{ Added, Removed []string }, len(markers))
 	err = parallel.For(ctx, len(markers), parallel.Requests, func(ctx context.Context, i int) error {
-		text, err := readSmallFile(ctx, markers[i])
+		text, err := filelist.ReadSmall(ctx, markers[i])
 		if err == nil && len(text) > 0 { // the marker is empty until the job has committed
 			err = json.Unmarshal(text, &commits[i])
 		}

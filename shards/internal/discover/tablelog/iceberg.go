@@ -1,4 +1,4 @@
-package discover
+package tablelog
 
 import (
 	"bytes"
@@ -11,6 +11,7 @@ import (
 	"path/filepath"
 
 	"github.com/shardfeed/shardfeed/internal/base/lazy"
+	"github.com/shardfeed/shardfeed/shards/internal/discover/filelist"
 	"github.com/shardfeed/shardfeed/shards/internal/manifest"
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
@@ -22,7 +23,7 @@ var icebergMetadata = lazy.Regexp(`^(?:v(\d+)|(\d+)-.*)(?:\.gz)?\.metadata\.json
 func newestMetadata(log []source.File) (newest source.File, ok bool) {
 	version := ""
 	for _, f := range log {
-		if m := icebergMetadata().FindStringSubmatch(filepath.Base(f.Name)); m != nil && compareNumbers(m[1]+m[2], version) >= 0 {
+		if m := icebergMetadata().FindStringSubmatch(filepath.Base(f.Name)); m != nil && filelist.CompareNumbers(m[1]+m[2], version) >= 0 {
 			newest = f
 			version = m[1] + m[2]
 			ok = true
@@ -38,9 +39,9 @@ func isIcebergLog(log []source.File) bool {
 
 // checkIceberg verifies that the number and total size of t's data files match the current Iceberg snapshot, and that
 // the snapshot has no delete files.
-func checkIceberg(ctx context.Context, t *lakehouseTable) error {
+func checkIceberg(ctx context.Context, t *Table) error {
 	f, _ := newestMetadata(t.log)
-	text, err := readSmallFile(ctx, f)
+	text, err := filelist.ReadSmall(ctx, f)
 	if err != nil {
 		return err
 	}

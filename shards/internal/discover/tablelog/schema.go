@@ -1,4 +1,4 @@
-package discover
+package tablelog
 
 import (
 	"context"
@@ -25,7 +25,7 @@ type tableField struct {
 
 // warnSchemaEvolution warns if a column of an Iceberg table was renamed, dropped or changed to another type. Added
 // columns are read correctly and need no warning.
-func (t *lakehouseTable) warnSchemaEvolution(ctx context.Context, schemas []tableSchema, currentID int) {
+func (t *Table) warnSchemaEvolution(ctx context.Context, schemas []tableSchema, currentID int) {
 	current := map[int]tableField{}
 	for _, schema := range schemas {
 		for _, field := range schema.Fields {
@@ -47,7 +47,7 @@ func (t *lakehouseTable) warnSchemaEvolution(ctx context.Context, schemas []tabl
 
 // warnPartitionTypeMismatch warns if a partition column's type in the Delta schema differs from the type inferred
 // from the directory names.
-func (t *lakehouseTable) warnPartitionTypeMismatch(ctx context.Context, schemaJSON string) {
+func (t *Table) warnPartitionTypeMismatch(ctx context.Context, schemaJSON string) {
 	var schema tableSchema
 	if json.Unmarshal([]byte(schemaJSON), &schema) != nil {
 		return // there is nothing to compare with
@@ -65,7 +65,7 @@ func (t *lakehouseTable) warnPartitionTypeMismatch(ctx context.Context, schemaJS
 	}
 }
 
-func (t *lakehouseTable) warnSchemaMismatch(ctx context.Context, difference string) {
+func (t *Table) warnSchemaMismatch(ctx context.Context, difference string) {
 	format.Warn(ctx, fmt.Sprintf("%s: the rows differ from the schema of this %s: %s; "+
 		"to apply the schema, %s", t.path(), t.kind.name, difference, t.kind.advice))
 }

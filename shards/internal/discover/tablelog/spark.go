@@ -1,4 +1,4 @@
-package discover
+package tablelog
 
 import (
 	"bytes"
@@ -13,6 +13,7 @@ import (
 	"strings"
 
 	"github.com/shardfeed/shardfeed/internal/base/lazy"
+	"github.com/shardfeed/shardfeed/shards/internal/discover/filelist"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
@@ -22,7 +23,7 @@ var sinkBatch = lazy.Regexp(`^(\d+)(\.compact)?$`)
 
 // checkSparkSink verifies that the log of Spark's streaming file sink lists each of t's data files, and no others.
 // The log has absolute paths, which are wrong after a copy, so only the names are compared. They contain a UUID.
-func checkSparkSink(ctx context.Context, t *lakehouseTable) error {
+func checkSparkSink(ctx context.Context, t *Table) error {
 	batches, firstBatch := map[int]source.File{}, 0
 	for _, f := range t.log {
 		if m := sinkBatch().FindStringSubmatch(path.Base(f.Name)); m != nil {
@@ -64,7 +65,7 @@ func checkSparkSink(ctx context.Context, t *lakehouseTable) error {
 // readSinkBatch applies the log file f to committed, the set of file names. The file has a version line, and then one
 // JSON object for each data file.
 func readSinkBatch(ctx context.Context, f source.File, committed map[string]bool) error {
-	text, err := readSmallFile(ctx, f)
+	text, err := filelist.ReadSmall(ctx, f)
 	if err != nil {
 		return err
 	}
@@ -89,6 +90,7 @@ func readSinkBatch(ctx context.Context, f source.File, committed map[string]bool
 
 // listNames formats the first few names for a message.
 func listNames(names []string) string {
+	const maxListed = 5
 	if len(names) <= maxListed {
 		return strings.Join(names, ", ")
 	}

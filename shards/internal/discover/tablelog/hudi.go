@@ -1,4 +1,4 @@
-package discover
+package tablelog
 
 import (
 	"context"
@@ -14,7 +14,7 @@ var (
 
 // checkHudi verifies that each data file in t comes from a completed commit and is the only version in its Hudi file
 // group.
-func checkHudi(_ context.Context, t *lakehouseTable) error {
+func checkHudi(_ context.Context, t *Table) error {
 	committed, groups := map[string]bool{}, map[string]bool{}
 	for _, f := range t.log {
 		if m := hudiInstant().FindStringSubmatch(f.Name); m != nil {

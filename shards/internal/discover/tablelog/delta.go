@@ -1,4 +1,4 @@
-package discover
+package tablelog
 
 import (
 	"bytes"
@@ -15,6 +15,7 @@ import (
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/base/lazy"
+	"github.com/shardfeed/shardfeed/shards/internal/discover/filelist"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 	"github.com/shardfeed/shardfeed/shards/internal/format/all"
 	"github.com/shardfeed/shardfeed/shards/internal/source"
@@ -35,7 +36,7 @@ type deltaState struct {
 
 // checkDelta replays the Delta log from its last checkpoint, and verifies that t's data files are live and use
 // neither deletion vectors nor column mapping.
-func checkDelta(ctx context.Context, t *lakehouseTable) error {
+func checkDelta(ctx context.Context, t *Table) error {
 	commits := map[int]source.File{}
 	checkpoints := map[int][]source.File{}
 	start := -1
@@ -62,7 +63,7 @@ func checkDelta(ctx context.Context, t *lakehouseTable) error {
 		if !ok {
 			return missingVersionError(t.log, version+1)
 		}
-		if err := state.applyFile(ctx, f, readSmallFile); err != nil {
+		if err := state.applyFile(ctx, f, filelist.ReadSmall); err != nil {
 			return err
 		}
 	}
@@ -92,7 +93,7 @@ func checkDelta(ctx context.Context, t *lakehouseTable) error {
 // missingVersionError explains why log has no commit file for version.
 func missingVersionError(log []source.File, version int) error {
 	for _, f := range log {
-		if m := v2Checkpoint().FindStringSubmatch(f.Name); m != nil && compareNumbers(m[1], strconv.Itoa(version)) >= 0 {
+		if m := v2Checkpoint().FindStringSubmatch(f.Name); m != nil && filelist.CompareNumbers(m[1], strconv.Itoa(version)) >= 0 {
 			return fmt.Errorf("the Delta log has replaced version %d with a V2 checkpoint, which is not supported", version)
 		}
 	}

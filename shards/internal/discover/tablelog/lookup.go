@@ -1,4 +1,4 @@
-package discover
+package tablelog
 
 import (
 	"context"
@@ -12,6 +12,7 @@ import (
 	"strings"
 
 	"github.com/shardfeed/shardfeed/internal/files/slashpath"
+	"github.com/shardfeed/shardfeed/shards/internal/discover/filelist"
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
@@ -24,8 +25,8 @@ const (
 	maxLocalLookups  = 256
 )
 
-// lookUpTables returns the tables that contain some of files, apart from the known ones. files must be sorted by name.
-func lookUpTables(ctx context.Context, files []source.File, known []*lakehouseTable) []*lakehouseTable {
+// LookUp returns the tables that contain some of files, apart from the known ones. files must be sorted by name.
+func LookUp(ctx context.Context, files []source.File, known []*Table) []*Table {
 	files = excludeTables(source.Filter(files, mayBelongToTable), known)
 	tables := lookUpAllFormats(ctx, files)
 	files = excludeTables(files, tables)
@@ -41,9 +42,9 @@ func lookUpTables(ctx context.Context, files []source.File, known []*lakehouseTa
 }
 
 // excludeTables returns the files that are in none of the tables.
-func excludeTables(files []source.File, tables []*lakehouseTable) []source.File {
+func excludeTables(files []source.File, tables []*Table) []source.File {
 	for _, t := range tables {
-		files = subtractFiles(files, filesWithPrefix(files, t.dir))
+		files = filelist.Subtract(files, filelist.WithPrefix(files, t.dir))
 	}
 	return files
 }
@@ -58,20 +59,20 @@ func resolveNames(workDir string, files []source.File) []source.File {
 	for i, f := range files {
 		files[i].Name, files[i].Root = slashpath.Join(workDir, f.Name), slashpath.Join(workDir, f.Root)
 	}
-	slices.SortFunc(files, func(a, b source.File) int { return strings.Compare(a.Name, b.Name) })
+	slices.SortFunc(files, source.CompareNames)
 	return files
 }
 
-func lookUpAllFormats(ctx context.Context, files []source.File) (tables []*lakehouseTable) {
+func lookUpAllFormats(ctx context.Context, files []source.File) (tables []*Table) {
 	if len(files) == 0 {
 		return nil
 	}
-	base := commonDir([]string{files[0].Name, files[len(files)-1].Name})
+	base := filelist.CommonDir([]string{files[0].Name, files[len(files)-1].Name})
 	for _, kind := range tableFormats() {
 		if kind.logDir != "" {
 			tables = append(tables, kind.lookUp(ctx, files, base)...)
 		} else if slices.ContainsFunc(files, func(f source.File) bool { return kind.mayHaveWritten(path.Split(f.Name)) }) {
-			tables = append(tables, &lakehouseTable{dir: base, kind: kind})
+			tables = append(tables, &Table{dir: base, kind: kind})
 		}
 	}
 	return tables
@@ -85,7 +86,7 @@ func mayBelongToTable(f *source.File) bool {
 }
 
 // lookUp returns the tables of format k that contain some of files. base is the common directory of the files.
-func (k *tableFormat) lookUp(ctx context.Context, files []source.File, base string) (tables []*lakehouseTable) {
+func (k *tableFormat) lookUp(ctx context.Context, files []source.File, base string) (tables []*Table) {
 	isSearched, lookupsLeft := map[string]bool{}, maxLocalLookups
 	if source.IsRemote(files[0].Name) {
 		lookupsLeft = maxRemoteLookups
@@ -105,8 +106,8 @@ func (k *tableFormat) lookUp(ctx context.Context, files []source.File, base stri
 			isSearched[root] = true
 			log, err := source.List(ctx, root+k.logDir) // most directories have no log
 			if k.recognizes(log) || k.isUnreadableLog(root, name, err) {
-				tables = append(tables, &lakehouseTable{dir: root, kind: k, log: log, logErr: err})
-				files = files[len(filesWithPrefix(files, root)):]
+				tables = append(tables, &Table{dir: root, kind: k, log: log, logErr: err})
+				files = files[len(filelist.WithPrefix(files, root)):]
 				break
 			}
 			lookupsLeft--

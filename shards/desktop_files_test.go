@@ -1,0 +1,296 @@
+package shards_test
+
+import (
+	"archive/tar"
+	"archive/zip"
+	"bytes"
+	"fmt"
+	"maps"
+	"math/rand/v2"
+	"path"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+
+	"golang.org/x/text/encoding/japanese"
+	"golang.org/x/text/unicode/norm"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/testsupport/long"
+	"github.com/shardfeed/shardfeed/shards"
+)
+
+// This file tests the folders and archives that Macs, Windows and phones produce.
+
+// A tree maps relative paths to contents.
+type tree map[string]string
+
+// photos returns two distinct photos in each of dirs.
+func photos(dirs ...string) tree {
+	files := tree{}
+	for _, dir := range dirs {
+		files[dir+"/0.jpg"], files[dir+"/1.jpg"] = fakeJPEG(dir+"0"), fakeJPEG(dir+"1")
+	}
+	return files
+}
+
+// with returns a copy of files with more names, each followed by its contents.
+func (files tree) with(namesAndContents ...string) tree {
+	files = maps.Clone(files)
+	for pair := range slices.Chunk(namesAndContents, 2) {
+		files[pair[0]] = pair[1]
+	}
+	return files
+}
+
+// renamed returns a copy of files with each name passed through rename. An empty result removes the file.
+func (files tree) renamed(rename func(string) string) tree {
+	result := tree{}
+	for name, content := range files {
+		result[rename(name)] = content
+	}
+	delete(result, "")
+	return result
+}
+
+// A container stores a tree, and returns its path.
+type container func(t *testing.T, files tree) string
+
+func inDirectory(t *testing.T, files tree) string { return writeFiles(t, t.TempDir(), files) }
+
+func inZip(t *testing.T, files tree) string {
+	var archive bytes.Buffer
+	z := zip.NewWriter(&archive)
+	for _, name := range slices.Sorted(maps.Keys(files)) {
+		w, err := z.CreateHeader(&zip.FileHeader{Name: name})
+		if err != nil {
+			t.Fatal(err)
+		}
+		w.Write([]byte(files[name]))
+	}
+	z.Close()
+	return inDirectory(t, tree{"a.zip": archive.String()}) + "/a.zip"
+}
+
+func inTar(t *testing.T, files tree) string {
+	var archive bytes.Buffer
+	w := tar.NewWriter(&archive)
+	for _, name := range slices.Sorted(maps.Keys(files)) {
+		if err := w.WriteHeader(&tar.Header{Name: "./" + name, Size: int64(len(files[name]))}); err != nil {
+			t.Fatal(err)
+		}
+		w.Write([]byte(files[name]))
+	}
+	w.Close()
+	return inDirectory(t, tree{"a.tar": archive.String()}) + "/a.tar"
+}
+
+// readLabeled returns the label and the first bytes of each image at path, and the warnings and error as one text.
+func readLabeled(t *testing.T, path string) (rows []string, messages string) {
+	var warnings []string
+	table, err := shards.Open(path, shards.Options{Cache: t.TempDir(), Nulls: true, Warn: func(message string) { warnings = append(warnings, message) }})
+	var b *batch.Batch
+	if err == nil {
+		defer table.Close()
+		b, err = table.Read(t.Context(), allRowsStep(table))
+	}
+	if err != nil {
+		return nil, strings.Join(append(warnings, err.Error()), "\n")
+	}
+	defer b.Release()
+	rows = make([]string, b.Rows())
+	has := func(name string) bool {
+		return slices.ContainsFunc(b.Layout.Fields(), func(f batch.Field) bool { return f.Name == name })
+	}
+	if has("label") && has("image") {
+		for i, label := range batch.View[int64](b.Column("label")) {
+			rows[i] = fmt.Sprintf("%d %q", label, strings.TrimRight(string(b.Column("image").Row(i).Data), "."))
+		}
+	}
+	return rows, strings.Join(warnings, "\n")
+}
+
+// quoted returns the submatch of pattern in a message, which is the name that its advice refers to.
+func quoted(t *testing.T, pattern, message string) string {
+	t.Helper()
+	m := regexp.MustCompile(pattern).FindStringSubmatch(message)
+	if m == nil {
+		t.Fatalf("the message %q does not match %s", message, pattern)
+	}
+	return m[1]
+}
+
+// A remedy follows the advice in a message about the dataset at path. It returns the changed files.
+type remedy func(t *testing.T, files tree, path, message string) tree
+
+// removeNamed removes all that has a path element that pattern finds in the message.
+func removeNamed(pattern string) remedy {
+	return func(t *testing.T, files tree, _, message string) tree {
+		element := path.Base(quoted(t, pattern, message))
+		return files.renamed(func(name string) string {
+			if slices.Contains(strings.Split(name, "/"), element) {
+				return ""
+			}
+			return name
+		})
+	}
+}
+
+func renameAll(rename func(string) string) remedy {
+	return func(_ *testing.T, files tree, _, _ string) tree { return files.renamed(rename) }
+}
+
+// Each fault keeps its rows and causes a message. Following its advice gives the right rows, and no message.
+func TestDesktopFaultsAndTheirAdvice(t *testing.T) {
+	var (
+		pets          = photos("cat", "dog")
+		documents     = tree{"0.txt": "a", "1.txt": "b"}
+		table         = "x,y\n1,2\n3,4\n"
+		anyContainer  = []container{inDirectory, inZip}
+		removeClutter = removeNamed(`remove everything named "(.*)" from`)
+		removeCopy    = removeNamed(`; remove (.*) from the dataset`)
+		removeClass   = removeNamed(`the directory "(.*?)" seems`)
+		unzip         = renameAll(func(name string) string { return name })
+		convert       = renameAll(strings.NewReplacer(".HEIC", ".jpg", ".avif", ".png", "cat/0.MOV", "", "dog/0.MOV", "").Replace)
+		download      = renameAll(strings.NewReplacer("/.", "/", ".icloud", "", ".nextcloud", "").Replace)
+		heics         = tree{"cat/0.HEIC": "\x00\x00\x00\x18ftypheic a", "dog/0.HEIC": "\x00\x00\x00\x18ftypheic b"}
+	)
+	toShiftJIS := func(name string) string { name, _ = japanese.ShiftJIS.NewEncoder().String(name); return name }
+	fromShiftJIS := func(name string) string { name, _ = japanese.ShiftJIS.NewDecoder().String(name); return name }
+	for _, c := range []struct {
+		name       string
+		containers []container
+		files      tree
+		rows       int // 0 for an error
+		message    string
+		remedy     remedy
+		unpacks    bool // whether the advice is to open a directory
+		rightRows  int
+	}{
+		{"val", anyContainer, photos("cat", "dog", "val/cat"), 6, `"val" seems to be a split`, removeClass, false, 4},
+		{"flat test set", anyContainer, photos("cat", "dog", "TestSet"), 6, "seems to be a split", removeClass, false, 4},
+		{"train with classes", anyContainer, photos("cat", "dog", "train/cat"), 6, "seems to be a split", removeClass, false, 4},
+		{"copied class", anyContainer, photos("cat", "dog", "dog - Copy"), 6, `copy of "dog"`, removeClass, false, 4},
+		{"numbered class", anyContainer, pets.with("dog (1)/1.jpg", pets["dog/1.jpg"]), 5, "dog/1.jpg; both are read", removeCopy, false, 4},
+		{"copied photo", anyContainer, pets.with("dog/1 copy.jpg", pets["dog/1.jpg"]), 5, "rows are duplicated", removeCopy, false, 4},
+		{"second download", []container{inDirectory}, tree{"a.csv": table, "a (1).csv": table}, 4, "rows are duplicated", removeCopy, false, 2},
+		{"two downloads", []container{inDirectory}, tree{"a (1).csv": table, "a (2).csv": table}, 4, "rows are duplicated", removeCopy, false, 2},
+		{"two forms", []container{inZip}, photos("Kohl", "Käse").with(norm.NFD.String("Käse/2.jpg"), fakeJPEG("")), 5, "two Unicode forms", renameAll(norm.NFC.String), false, 5},
+		{"captions", anyContainer, tree{norm.NFD.String("café.jpg"): fakeJPEG(""), "café.txt": "cup"}, 1, "different Unicode forms", renameAll(norm.NFC.String), false, 1},
+		{"code page", []container{inZip}, photos("ソファ", "ソックス", "机").renamed(toShiftJIS), 6, "unzip -O", renameAll(fromShiftJIS), true, 6},
+		{"code page with metadata", []container{inZip}, tree{toShiftJIS("机.jpg"): fakeJPEG(""), "metadata.csv": "file_name\n机.jpg\n"}, 0, "unzip -O", renameAll(fromShiftJIS), true, 1},
+		{"two underscores", []container{inZip}, pets.with("cat/__a__1.jpg", fakeJPEG("")), 4, "__a__1.jpg: files whose names", unzip, true, 5},
+		{"underscore directory", []container{inZip}, photos("_noise_", "cat", "dog"), 6, "would give other rows and labels", renameAll(func(name string) string { return strings.TrimLeft(name, "_") }), false, 6},
+		{"recycle bin", anyContainer, photos("$RECYCLE.BIN/S-1-5", "cat", "dog"), 6, "recycle bin, but is read as data;", removeClutter, false, 4},
+		{"thumbnails", anyContainer, photos("cat", "dog", "dog/@eaDir/0.jpg"), 6, "@eaDir", removeClutter, false, 4},
+		{"iCloud", anyContainer, pets.with("ant/.0.jpg.icloud", fakeJPEG("")), 4, ".0.jpg.icloud: this is a placeholder", download, false, 5},
+		{"Nextcloud", anyContainer, pets.with("ant/0.jpg.nextcloud", fakeJPEG("")), 4, "placeholder", download, false, 5},
+		{"only placeholders", []container{inDirectory}, tree{"ant/.0.jpg.icloud": fakeJPEG("")}, 0, "placeholder", download, false, 1},
+		{"iCloud in a tar", []container{inTar}, documents.with("x/.2.txt.icloud", "c"), 2, "placeholder", download, false, 3},
+		{"Thumbs.db", []container{inTar}, documents.with("Thumbs.db", "x"), 3, "unpacked archive would give other rows", removeClutter, false, 2},
+		{"README", []container{inTar}, documents.with("README.txt", "x"), 3, "README.txt: this seems to be documentation", removeClutter, false, 2},
+		{"checkpoints", []container{inTar}, documents.with(".ipynb_checkpoints/0-checkpoint.txt", "a"), 3, "editor", removeClutter, false, 2},
+		{"HEIC", anyContainer, heics, 0, "HEIC photos are not supported", convert, false, 2},
+		{"HEIC beside JPEG", anyContainer, heics.with("cat/1.jpg", fakeJPEG(""), "dog/1.jpg", fakeJPEG("")), 2, "HEIC photos are not supported", convert, false, 4},
+		{"Live Photos", anyContainer, heics.with("cat/0.MOV", "video", "dog/0.MOV", "video"), 2, "Live Photos", convert, false, 2},
+		{"AVIF beside JPEG", []container{inDirectory}, pets.with("cat/2.avif", fakeJPEG("")), 4, "convert them to PNG", convert, false, 5},
+	} {
+		for i, store := range c.containers {
+			t.Run(fmt.Sprint(c.name, "/", i), func(t *testing.T) {
+				path := store(t, c.files)
+				rows, message := readLabeled(t, path)
+				if len(rows) != c.rows || !strings.Contains(message, c.message) {
+					t.Fatalf("got %d rows and %q, want %d and %q", len(rows), message, c.rows, c.message)
+				}
+				if c.unpacks {
+					store = inDirectory
+				}
+				if rows, message = readLabeled(t, store(t, c.remedy(t, c.files, path, message))); len(rows) != c.rightRows || message != "" {
+					t.Errorf("after the remedy, got %d rows and %q, want %d and no message", len(rows), message, c.rightRows)
+				}
+			})
+		}
+	}
+}
+
+// These warnings also come from indexes, streams and verification, and for a pattern or a selected split.
+func TestDesktopWarningsInEveryReader(t *testing.T) {
+	table := "x\n1\n"
+	checkWarningEverywhere(t, inDirectory(t, tree{"a.csv": table, "a copy.csv": table}), shards.Options{}, 2, "seems to be a copy")
+	checkWarningEverywhere(t, inDirectory(t, tree{"a.csv": table, ".b.csv.icloud": "x"})+"/*.csv", shards.Options{}, 1, "placeholder")
+	checkWarning(t, inDirectory(t, photos("cat", "dog", "val/cat")), shards.Options{Split: "train"}, 6, "seems to be a split")
+	inTwoForms := inDirectory(t, photos("train/Käse", "train/Kohl", norm.NFD.String("val/Käse")))
+	checkWarning(t, inTwoForms, shards.Options{Split: "validation"}, 2, "two Unicode forms")
+}
+
+func TestOrdinaryNamesAreQuiet(t *testing.T) {
+	for name, files := range map[string]tree{
+		"a class named train":    photos("bus", "car", "train"),
+		"valid and invalid":      photos("invalid", "valid", "unsure"),
+		"a numbered class":       photos("phone", "phone 2", "test tube"),
+		"clutter that is unread": photos("cat", "dog").with("cat/Thumbs.db", "x", "cat/ehthumbs.db", "x", "cat/._0.jpg", "x", ".DS_Store", "x"),
+	} {
+		for _, store := range []container{inDirectory, inZip} {
+			if rows, message := readLabeled(t, store(t, files)); len(rows) == 0 || message != "" {
+				t.Errorf("%s: got %d rows and %q, want no message", name, len(rows), message)
+			}
+		}
+	}
+	exports := tree{"export.csv": "x\n1\n", "export (1).csv": "x\n2\n", "export (2).csv": "x\n3\n", ".notes.txt.icloud": "x"}
+	checkWarning(t, inDirectory(t, exports)+"/*.csv", shards.Options{}, 3, "")
+}
+
+func TestAdvicePrefersImagesToTheirCaches(t *testing.T) {
+	const header = "\x93NUMPY\x01\x00\x39\x00{'descr': '|u1', 'fortran_order': False, 'shape': (4,), }"
+	files := tree{"cat/a.jpg": fakeJPEG("a"), "dog/b.png": fakeJPEG("b"), "cat/a.txt": "a cat", "dog/b.txt": "a dog"}
+	array := header + strings.Repeat("x", 5000)
+	_, message := readLabeled(t, inDirectory(t, files.with("cat/a.npy", array, "dog/b_0512x0512.npy", array)))
+	pattern := quoted(t, `'(.*?)'`, message)
+	if rows, message := readLabeled(t, pattern); len(rows) != 2 || rows[1][0] != '1' || message != "" || !strings.HasSuffix(pattern, "{jpg,png,txt}") {
+		t.Errorf("the advised pattern %s gives the rows %q and %q, want the two images with their captions", pattern, rows, message)
+	}
+}
+
+func TestMetadataThatListsHEICPhotos(t *testing.T) {
+	files := tree{"a.jpg": fakeJPEG("a"), "b.HEIC": "x", "metadata.csv": "file_name\na.jpg\nb.HEIC\n"}
+	if _, message := readLabeled(t, inDirectory(t, files)); !strings.Contains(message, `cannot read the image "b.HEIC"; HEIC photos are not supported`) {
+		t.Errorf("got %q, want an error that names HEIC", message)
+	}
+}
+
+// A tree of classes gives the same rows as a directory and as a zip archive, or the archive causes a warning. Without a
+// fault, both are quiet.
+func TestDirectoryAndZipAgreeOrWarn(t *testing.T) {
+	classes := []string{"cat", "Käse", "ソファ", "дуб", "red oak", "train", "bus", "a.b", "x_"}
+	fileNames := []string{"1.jpg", "é.JPG", "_MG_1.jpg", "a (1).jpg", "写真.png", "more/2.jpg"}
+	harmless := []string{"Thumbs.db", "desktop.ini", ".DS_Store", "._1.jpg", "__MACOSX/._1.jpg", ".ipynb_checkpoints/1.jpg", "README.md", "__pycache__/a.pyc"}
+	faults := []string{"__a__.jpg", "_old/1.jpg", ".2.jpg.icloud", "@eaDir/1.jpg", "$RECYCLE.BIN/1.jpg", "~$1.jpg", "3.HEIC"}
+	for seed := range uint64(long.Pick(t, 600, 60)) {
+		r := rand.New(rand.NewPCG(seed, 0))
+		top, files, dirs := []string{"", "photos/"}[r.IntN(2)], tree{}, []string{""}
+		add := func(dir string, names []string) {
+			name := top + dir + names[r.IntN(len(names))]
+			files[name] = fakeJPEG(name)
+		}
+		for _, i := range r.Perm(len(classes))[:3+r.IntN(3)] {
+			dirs = append(dirs, classes[i]+"/")
+			for range 1 + r.IntN(3) {
+				add(classes[i]+"/", fileNames)
+			}
+		}
+		for range r.IntN(4) {
+			add(dirs[r.IntN(len(dirs))], harmless)
+		}
+		hasFault := r.IntN(2) == 0
+		if hasFault {
+			add(dirs[r.IntN(len(dirs))], faults)
+		}
+		unpacked, unpackedMessage := readLabeled(t, inDirectory(t, files))
+		zipped, message := readLabeled(t, inZip(t, files))
+		isSame := len(zipped) > 0 && slices.Equal(zipped, unpacked)
+		if hasFault && message == "" || !hasFault && (!isSame || message+unpackedMessage != "") {
+			t.Errorf("seed %d: %q\nas a directory: %q, %s\nas a zip: %q, %s", seed, slices.Sorted(maps.Keys(files)), unpacked, unpackedMessage, zipped, message)
+		}
+	}
+}

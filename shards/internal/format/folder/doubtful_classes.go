@@ -1,0 +1,59 @@
+package folder
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"golang.org/x/text/unicode/norm"
+
+	"github.com/shardfeed/shardfeed/internal/files/copyname"
+	"github.com/shardfeed/shardfeed/internal/files/splitname"
+	"github.com/shardfeed/shardfeed/shards/internal/source"
+)
+
+// DoubtfulClasses returns a warning for each reason why one of classes is probably not a class: it is a split, a copy of
+// another class, or another class's name in a different Unicode form. files contains the samples, whose Root is the
+// parent of their class directory. dataset names them in the messages, which end with advice.
+func DoubtfulClasses(dataset string, classes []string, files []source.File) (warnings []string) {
+	isClass, byComposedName := map[string]bool{}, map[string]string{}
+	for _, name := range classes {
+		isClass[name] = true
+	}
+	var split, copied, otherForm string
+	for _, name := range classes {
+		if split == "" && len(classes) > 1 && isSplit(name, isClass, files) {
+			split = fmt.Sprintf("%s: the directory %q seems to be a split, but is read as a class; if it is a split, move it out, "+
+				"or give each split a directory with its own class directories, such as train/cat and val/cat; "+
+				"if it is a class, rename it", dataset, name)
+		}
+		if original, saysCopy := copyname.Original(name); copied == "" && saysCopy && isClass[original] {
+			copied = fmt.Sprintf("%s: the directory %q seems to be a copy of %q, but is read as another class; "+
+				"remove it from the dataset, or rename it if it is a class", dataset, name, original)
+		}
+		composed := norm.NFC.String(name)
+		if other, ok := byComposedName[composed]; ok && otherForm == "" {
+			otherForm = fmt.Sprintf("%s: the class %q has two labels, because its name occurs in two Unicode forms (%+q and %+q), "+
+				"as after copying from a Mac; give all of its directories the same form of the name, and merge them within each split",
+				dataset, composed, other, name)
+		}
+		byComposedName[composed] = name
+	}
+	return slices.DeleteFunc([]string{split, copied, otherForm}, func(warning string) bool { return warning == "" })
+}
+
+// isSplit reports whether the class name is probably a split. Since trains are a common class, "train" counts only if
+// it contains directories that are named like other classes.
+func isSplit(name string, isClass map[string]bool, files []source.File) bool {
+	if splitname.IsHeldOut(name) {
+		return !isClass["in"+strings.ToLower(name)] && !isClass["In"+strings.ToLower(name)] // valid is a class beside invalid
+	}
+	if splitname.Topic(name) != "" || !splitname.Has(name, "train") {
+		return false
+	}
+	return slices.ContainsFunc(files, func(f source.File) bool {
+		below, isInside := strings.CutPrefix(f.Below(), name+"/")
+		inner, _, isNested := strings.Cut(below, "/")
+		return isInside && isNested && inner != name && isClass[inner]
+	})
+}
