@@ -49,6 +49,10 @@ func TestWhitespaceSeparator(t *testing.T) {
 		t.Errorf("column b has %d values, starting with %v; want 0 to 2999", len(got), got[:min(len(got), 9)])
 	}
 	checkWarning(t, dir, opts, len(want), "")
+	lastTab := "a b\n" + strings.Repeat("1 word\n", 3000) + "1 word\t\n" + strings.Repeat("1 word\n", 100)
+	if got := readIntegers(t, inDirectory(t, tree{"a.csv": lastTab}), shards.Options{CSV: opts.CSV, Types: map[string]string{"b": "category"}}, "b"); slices.Max(got) != 0 {
+		t.Error("a tab at the end of a row is part of its last field")
+	}
 	opts.CSV["sep"] = " "
 	if got := readIntegers(t, inDirectory(t, tree{"a.csv": "a b\nx\ty 7\n"}), opts, "b"); !slices.Equal(got, []int{7}) {
 		t.Errorf("with a space as the separator, got %v, want [7]", got)

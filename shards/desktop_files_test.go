@@ -169,6 +169,7 @@ func TestDesktopFaultsAndTheirAdvice(t *testing.T) {
 		rightRows  int
 	}{
 		{"val", anyContainer, photos("cat", "dog", "val/cat"), 6, `"val" seems to be a split`, removeClass, false, 4},
+		{"versioned split", anyContainer, photos("cat", "dog", "val_v2/cat"), 6, "seems to be a split", removeClass, false, 4},
 		{"flat test set", anyContainer, photos("cat", "dog", "TestSet"), 6, "seems to be a split", removeClass, false, 4},
 		{"train with classes", anyContainer, photos("cat", "dog", "train/cat"), 6, "seems to be a split", removeClass, false, 4},
 		{"copied class", anyContainer, photos("cat", "dog", "dog - Copy"), 6, `copy of "dog"`, removeClass, false, 4},
@@ -176,17 +177,19 @@ func TestDesktopFaultsAndTheirAdvice(t *testing.T) {
 		{"copied photo", anyContainer, pets.with("dog/1 copy.jpg", pets["dog/1.jpg"]), 5, "rows are duplicated", removeCopy, false, 4},
 		{"second download", []container{inDirectory}, tree{"a.csv": table, "a (1).csv": table}, 4, "rows are duplicated", removeCopy, false, 2},
 		{"two downloads", []container{inDirectory}, tree{"a (1).csv": table, "a (2).csv": table}, 4, "rows are duplicated", removeCopy, false, 2},
+		{"third download", []container{inDirectory}, tree{"a.csv": "x,y\n5,6\n7,8\n", "a (1).csv": table, "a (2).csv": table}, 6, "rows are duplicated", removeCopy, false, 4},
 		{"two forms", []container{inZip}, photos("Kohl", "Käse").with(norm.NFD.String("Käse/2.jpg"), fakeJPEG("")), 5, "two Unicode forms", renameAll(norm.NFC.String), false, 5},
 		{"captions", anyContainer, tree{norm.NFD.String("café.jpg"): fakeJPEG(""), "café.txt": "cup"}, 1, "different Unicode forms", renameAll(norm.NFC.String), false, 1},
-		{"code page", []container{inZip}, photos("ソファ", "ソックス", "机").renamed(toShiftJIS), 6, "unzip -O", renameAll(fromShiftJIS), true, 6},
-		{"code page with metadata", []container{inZip}, tree{toShiftJIS("机.jpg"): fakeJPEG(""), "metadata.csv": "file_name\n机.jpg\n"}, 0, "unzip -O", renameAll(fromShiftJIS), true, 1},
+		{"code page", []container{inZip}, photos("ソファ", "ソックス", "机").renamed(toShiftJIS), 6, "--metadata-encoding", renameAll(fromShiftJIS), true, 6},
+		{"code page with metadata", []container{inZip}, tree{toShiftJIS("机.jpg"): fakeJPEG(""), "metadata.csv": "file_name\n机.jpg\n"}, 0, "--metadata-encoding", renameAll(fromShiftJIS), true, 1},
 		{"two underscores", []container{inZip}, pets.with("cat/__a__1.jpg", fakeJPEG("")), 4, "__a__1.jpg: files whose names", unzip, true, 5},
 		{"underscore directory", []container{inZip}, photos("_noise_", "cat", "dog"), 6, "would give other rows and labels", renameAll(func(name string) string { return strings.TrimLeft(name, "_") }), false, 6},
 		{"recycle bin", anyContainer, photos("$RECYCLE.BIN/S-1-5", "cat", "dog"), 6, "recycle bin, but is read as data;", removeClutter, false, 4},
 		{"thumbnails", anyContainer, photos("cat", "dog", "dog/@eaDir/0.jpg"), 6, "@eaDir", removeClutter, false, 4},
-		{"iCloud", anyContainer, pets.with("ant/.0.jpg.icloud", fakeJPEG("")), 4, ".0.jpg.icloud: this is a placeholder", download, false, 5},
+		{"iCloud", anyContainer, pets.with("ant/.0.jpg.icloud", fakeJPEG("")), 4, ".0.jpg.icloud: found a placeholder", download, false, 5},
 		{"Nextcloud", anyContainer, pets.with("ant/0.jpg.nextcloud", fakeJPEG("")), 4, "placeholder", download, false, 5},
-		{"only placeholders", []container{inDirectory}, tree{"ant/.0.jpg.icloud": fakeJPEG("")}, 0, "placeholder", download, false, 1},
+		{"only two underscores", []container{inZip}, tree{"cat/__a__1.jpg": fakeJPEG("")}, 0, "__a__1.jpg: files whose names", unzip, true, 1},
+		{"only placeholders", anyContainer, tree{"ant/.0.jpg.icloud": fakeJPEG("")}, 0, "placeholder", download, false, 1},
 		{"iCloud in a tar", []container{inTar}, documents.with("x/.2.txt.icloud", "c"), 2, "placeholder", download, false, 3},
 		{"Thumbs.db", []container{inTar}, documents.with("Thumbs.db", "x"), 3, "unpacked archive would give other rows", removeClutter, false, 2},
 		{"README", []container{inTar}, documents.with("README.txt", "x"), 3, "README.txt: this seems to be documentation", removeClutter, false, 2},
@@ -226,10 +229,15 @@ func TestDesktopWarningsInEveryReader(t *testing.T) {
 
 func TestOrdinaryNamesAreQuiet(t *testing.T) {
 	for name, files := range map[string]tree{
-		"a class named train":    photos("bus", "car", "train"),
-		"valid and invalid":      photos("invalid", "valid", "unsure"),
-		"a numbered class":       photos("phone", "phone 2", "test tube"),
-		"clutter that is unread": photos("cat", "dog").with("cat/Thumbs.db", "x", "cat/ehthumbs.db", "x", "cat/._0.jpg", "x", ".DS_Store", "x"),
+		"a class named train":         photos("bus", "car", "train"),
+		"valid and invalid":           photos("invalid", "valid", "unsure"),
+		"numbered negation":           photos("0_INVALID", "1_VALID"),
+		"classes in a split":          photos("train/control", "train/test"),
+		"equal sizes":                 tree{"a/0.jpg": fakeJPEG("a"), "a/0 (1).jpg": fakeJPEG("b")},
+		"one shared file":             photos("Patient 1", "Patient 2").with("Patient 1/blank.jpg", fakeJPEG(""), "Patient 2/blank.jpg", fakeJPEG("")),
+		"clutter that metadata omits": tree{"a.jpg": fakeJPEG(""), "@eaDir/a.jpg": fakeJPEG(""), "metadata.csv": "file_name\na.jpg\n"},
+		"a numbered class":            photos("phone", "phone 2", "test tube"),
+		"clutter that is unread":      photos("cat", "dog").with("cat/Thumbs.db", "x", "cat/ehthumbs.db", "x", "cat/._0.jpg", "x", ".DS_Store", "x"),
 	} {
 		for _, store := range []container{inDirectory, inZip} {
 			if rows, message := readLabeled(t, store(t, files)); len(rows) == 0 || message != "" {
@@ -239,6 +247,20 @@ func TestOrdinaryNamesAreQuiet(t *testing.T) {
 	}
 	exports := tree{"export.csv": "x\n1\n", "export (1).csv": "x\n2\n", "export (2).csv": "x\n3\n", ".notes.txt.icloud": "x"}
 	checkWarning(t, inDirectory(t, exports)+"/*.csv", shards.Options{}, 3, "")
+	zeros := strings.Repeat("0\n", 50_000)
+	checkWarning(t, inDirectory(t, tree{"day.csv": "x\n1\n" + zeros, "day (2).csv": "x\n2\n" + zeros}), shards.Options{}, 100_002, "")
+}
+
+// Two checks can find a copied directory. They must not advise removing both the copy and the original.
+func TestCopiedDirectoryGetsOneWarning(t *testing.T) {
+	files := tree{}
+	for _, name := range []string{"cat/0.jpg", "cat/long name.jpg"} {
+		files["pets/"+name], files["pets - Copy/"+name] = fakeJPEG(name), fakeJPEG(name)
+	}
+	_, message := readLabeled(t, inDirectory(t, files))
+	if !strings.Contains(message, "pets - Copy seems to contain a copy") || strings.Contains(message, "pets seems") {
+		t.Errorf("got %q, want only the advice to remove the copy", message)
+	}
 }
 
 func TestAdvicePrefersImagesToTheirCaches(t *testing.T) {

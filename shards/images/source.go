@@ -52,8 +52,8 @@ func unknownFormatError(file []byte) error {
 	if _, brand, _ := bytes.Cut(head, []byte("ftyp")); slices.Contains([]string{"heic", "heix", "hevc", "heim", "heis"}, string(brand)) {
 		return errors.New("the file is a HEIC photo, which is not supported; convert it to JPEG, for example with heif-convert")
 	}
-	return fmt.Errorf("unknown image format (the file starts with %q); convert the file to PNG; "+
-		"if Pillow can read it, a Python transform also receives it, provided that shardfeed does not resize it", head)
+	return fmt.Errorf("unknown image format (the file starts with %q); convert the file to PNG "+
+		"(a Python transform also accepts the 8-bit formats of Pillow, unless shardfeed resizes the images)", head)
 }
 
 // isRGB reports whether Pillow's Image.open would open the file in mode "RGB".

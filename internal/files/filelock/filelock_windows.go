@@ -49,7 +49,11 @@ func unlink(name string, closeFile func() error) error {
 	outside := filepath.Join(name, "..", "..", fmt.Sprintf(".new-%x", rand.Uint64())) // matches atomicdir.TempFile
 	// The parent may accept directories but no files, as C:\ does for a user who is not elevated. disk.Rename would
 	// take that denial for a file in use, and retry.
-	if os.Rename(name, outside) == nil {
+	err := os.Rename(name, outside)
+	if errors.Is(err, windows.ERROR_SHARING_VIOLATION) {
+		err = disk.Rename(name, outside)
+	}
+	if err == nil {
 		return disk.Remove(outside)
 	}
 	return errors.Join(closeFile(), disk.Remove(name))

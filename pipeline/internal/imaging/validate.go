@@ -1,10 +1,12 @@
 package imaging
 
 import (
+	"errors"
 	"fmt"
 	"maps"
 	"math"
 	"slices"
+	"strings"
 
 	"github.com/shardfeed/shardfeed/internal/base/fault"
 	"github.com/shardfeed/shardfeed/shards"
@@ -58,6 +60,10 @@ func isRange(bounds []float64, limit float64) bool {
 func (o Options) checkColumns(columns []shards.Column) error {
 	topLevel, _ := o.forColumn("") // o without its per-column options
 	if topLevel.ChangesPixels() && !slices.ContainsFunc(columns, mayHaveImages) {
+		// The columns of a tar archive are named after the extensions of its files.
+		if slices.ContainsFunc(columns, func(c shards.Column) bool { return strings.EqualFold(c.Name, "heic") }) {
+			return errors.New("pipeline: cannot apply the image options because HEIC photos are not supported; convert them to JPEG")
+		}
 		return fault.Optionf("pipeline: cannot apply the image options because no column contains images; remove Config.Images, " +
 			"Images.Height and Images.Flip, or select an image column")
 	}

@@ -404,11 +404,14 @@ def test_mean_and_std_on_0_to_255_scale_warn(tmp_path):
         first_batch(path, Images(dtype="float32", mean=(124, 116, 104), std=(58, 57, 57)))
 
 
-def test_transform_gets_an_image_that_only_pillow_reads(tmp_path):
+@pytest.mark.parametrize("other", [b"no image at all", b"P5 1 1 65535 \x12\x34"], ids=["unknown", "16 bits"])
+def test_transform_gets_an_image_that_only_pillow_reads(tmp_path, other):
     file = encode_image(random_image(5, 7, 3), "PPM")
-    path = write_parquet(tmp_path, image=[file, b"no image at all"])
-    loader = Loader(path, 1, shuffle=False, num_workers=0, transform=lambda row: {"pixels": numpy.array(row["image"])})
+    (tmp_path / "cat").mkdir()
+    for name, content in {"0.jpg": file, "1.jpg": other}.items():
+        (tmp_path / "cat" / name).write_bytes(content)
+    loader = Loader(tmp_path, 1, shuffle=False, num_workers=0, transform=lambda row: {"pixels": numpy.array(row["image"])})
     batches = iter(loader)
     assert numpy.array_equal(next(batches)["pixels"][0], numpy.asarray(Image.open(io.BytesIO(file))))
-    with pytest.raises(OSError, match='column "image"'):
+    with pytest.raises(OSError, match="unknown image format"):
         next(batches)

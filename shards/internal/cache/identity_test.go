@@ -40,3 +40,13 @@ func TestIdentityIsTheSameInEveryGoRelease(t *testing.T) {
 		t.Errorf("got %s, want %s", got, want)
 	}
 }
+
+// The expected values are from release 0.11, which did not split at tabs.
+func TestIdentityChangesOnlyForWhitespaceSeparator(t *testing.T) {
+	for separator, released := range map[string]string{" ": "a712b8c093f8687beee0a06c4499c7bf", `\s+`: "9354b8eb584bbb26f1163f1afa092fd3"} {
+		opts := Options{Format: format.Options{CSV: map[string]string{"sep": separator}}}
+		if got := identityOf("csv", opts, ipcfile.Whole{}, nil, "/data"); (got == released) != (separator == " ") {
+			t.Errorf("%q: got %s, and release 0.11 gave %s", separator, got, released)
+		}
+	}
+}

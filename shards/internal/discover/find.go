@@ -231,9 +231,10 @@ func (s *search) findInConfig(ctx context.Context, c config, seen map[string]boo
 		warnNonNumericOrder(ctx, d.Files)
 	}
 	s.warnDuplicateFiles(ctx, f, d.Files)
-	s.warnNestedCopy(ctx, f, d.Files)
-	s.warnSecondCopy(ctx, f, d.Files)
-	s.warnClutter(ctx, d.Files)
+	if hasWarned := s.warnNestedCopy(ctx, f, d.Files); !hasWarned { // both may find the same directory
+		s.warnSecondCopy(ctx, f, d.Files)
+	}
+	s.warnClutter(ctx, f, d.Files)
 	d.Numbering = s.checkNumbering(c, f, d.Files)
 	s.emitNumberingWarnings(ctx, d.Numbering)
 	if !s.Verifying {

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/shardfeed/shardfeed/internal/files/copyname"
 	"github.com/shardfeed/shardfeed/shards/internal/discover/filelist"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 	"github.com/shardfeed/shardfeed/shards/internal/source"
@@ -25,21 +26,22 @@ const (
 //
 // Names and sizes identify the candidates. Uncompressed images and clips often all have the same size, so the contents
 // of a few files are compared too.
-func (s *search) warnNestedCopy(ctx context.Context, f *format.Format, selected []source.File) {
+func (s *search) warnNestedCopy(ctx context.Context, f *format.Format, selected []source.File) (hasWarned bool) {
 	trees := findRepeatedTrees(s.groupByDir(selected))
 	if len(trees) == 0 { // most datasets need no further pass over their files
-		return
+		return false
 	}
 	files := filesThatAddRows(f, selected)
 	if len(files) < len(selected) {
 		trees = findRepeatedTrees(s.groupByDir(files))
 	}
 	for _, tree := range trees[:min(len(trees), maxComparedTrees)] {
-		if s.isCopy(ctx, tree) {
+		if s.isCopy(ctx, tree.pairs) {
 			s.warnAndRecord(ctx, s.describeCopy(tree, f, files))
-			return
+			return true
 		}
 	}
+	return false
 }
 
 // describeCopy returns the warning for a confirmed copy among files.
@@ -58,7 +60,7 @@ func (s *search) describeCopy(tree *repeatedTree, f *format.Format, files []sour
 		advice = fmt.Sprintf("open '%s' instead, or %s", dir, advice)
 	}
 	return fmt.Sprintf("directory %s seems to contain a copy of other files in the dataset (for example, %s matches %s); "+
-		"both copies are read, so %s; %s", dir, example.copy.Name, example.original.Name, effect, advice)
+		"both copies are read, so %s; %s", dir, example.Copy.Name, example.Original.Name, effect, advice)
 }
 
 // groupByDir groups files by their directory, which is relative to s.base and is empty or ends in a slash.
@@ -75,10 +77,8 @@ type treeRoots struct{ original, copy string }
 // repeatedTree describes a directory whose files have the same relative names and sizes as those of another.
 type repeatedTree struct {
 	treeRoots
-	pairs []filePair
+	pairs []format.FilePair
 }
-
-type filePair struct{ original, copy *source.File }
 
 // findRepeatedTrees returns the directories that may be copies, starting with the one that repeats the most files.
 // dirs is the result of groupByDir.
@@ -113,7 +113,10 @@ func findRepeatedTrees(dirs map[string][]source.File) []*repeatedTree {
 		key := signature{path.Base(dir), path.Base(first.Name), first.Size}
 		if original, ok := firstWith[key]; !ok {
 			firstWith[key] = dir
-		} else if areUnrelated(findRoots(original, dir)) {
+		} else if roots := findRoots(original, dir); areUnrelated(roots) {
+			if name, _ := copyname.Original(path.Base(roots.original)); name == path.Base(roots.copy) { // "a - Copy/" sorts before "a/"
+				original, dir = dir, original
+			}
 			compare(original, dir)
 		}
 	}
@@ -171,13 +174,13 @@ func haveDifferentSizes(files []source.File) bool {
 
 // matchFiles pairs the nonempty files of two directories that have the same name and size. It returns nil unless most
 // files of the smaller directory have a match. Both arguments must be sorted by name.
-func matchFiles(originals, copies []source.File) (pairs []filePair) {
+func matchFiles(originals, copies []source.File) (pairs []format.FilePair) {
 	smaller := min(len(originals), len(copies))
 	for len(originals) > 0 && len(copies) > 0 {
 		original, copy := &originals[0], &copies[0]
 		order := strings.Compare(path.Base(original.Name), path.Base(copy.Name))
 		if order == 0 && original.Size == copy.Size && copy.Size != 0 {
-			pairs = append(pairs, filePair{original, copy})
+			pairs = append(pairs, format.FilePair{Original: original, Copy: copy})
 		}
 		if order <= 0 {
 			originals = originals[1:]
@@ -190,15 +193,4 @@ func matchFiles(originals, copies []source.File) (pairs []filePair) {
 		return nil
 	}
 	return pairs
-}
-
-// isCopy reports whether a few evenly spaced files of the tree match their originals.
-func (s *search) isCopy(ctx context.Context, t *repeatedTree) bool {
-	n := min(len(t.pairs), maxComparedFiles)
-	for i := range n {
-		if pair := t.pairs[i*len(t.pairs)/n]; !s.haveSameContents(ctx, *pair.original, *pair.copy) {
-			return false
-		}
-	}
-	return true
 }

@@ -3,6 +3,8 @@ package discover
 import (
 	"bytes"
 	"context"
+	"crypto/sha256"
+	"fmt"
 	"io"
 	"path"
 	"strings"
@@ -15,7 +17,8 @@ import (
 // Limits on the reads of all checks for copies in a search.
 const (
 	maxComparedPairs = 8
-	maxComparedBytes = 64 << 10
+	glanceBytes      = 64 << 10 // enough to tell most files apart
+	confirmBytes     = 12 << 20 // smaller files are compared in full before they are called copies
 )
 
 // warnSecondCopy warns if a selected file repeats another under a name such as "train (1).csv". Both are still read,
@@ -32,8 +35,8 @@ func (s *search) warnSecondCopy(ctx context.Context, f *format.Format, selected 
 		suspects = format.FindSecondCopies(files, s.base)
 	}
 	for i, c := range suspects {
-		if s.haveSameContents(ctx, *c.Original, *c.Copy) {
-			s.warnAndRecord(ctx, c.Warning(len(suspects)-i-1))
+		if s.isCopy(ctx, c.Pairs) {
+			s.warnAndRecord(ctx, c.Warning(suspects[i+1:]))
 			return
 		}
 	}
@@ -48,34 +51,64 @@ func filesThatAddRows(f *format.Format, selected []source.File) []source.File {
 	return f.RowFiles(selected)
 }
 
-// haveSameContents compares a part of two files that have the same size. After maxComparedPairs calls, it returns
+// isCopy reports whether a few evenly spaced files match their originals.
+func (s *search) isCopy(ctx context.Context, pairs []format.FilePair) bool {
+	n := min(len(pairs), maxComparedFiles)
+	for i := range n {
+		if !s.haveSameContents(ctx, pairs[i*len(pairs)/n]) {
+			return false
+		}
+	}
+	return true
+}
+
+// haveSameContents compares two files, or parts of them if they are large. After maxComparedPairs calls, it returns
 // false without reading.
-func (s *search) haveSameContents(ctx context.Context, a, b source.File) bool {
+func (s *search) haveSameContents(ctx context.Context, pair format.FilePair) bool {
 	if s.comparedPairs == maxComparedPairs {
 		return false
 	}
 	s.comparedPairs++
-	first, err := readMiddle(ctx, a) // runSearch reports a storage failure, and the reader any other error
-	if err != nil {
-		return false
+	agreeIn := func(ranges ...byteRange) bool {
+		a, err := digestRanges(ctx, *pair.Original, ranges) // runSearch reports a storage failure, and the reader any other error
+		if err != nil {
+			return false
+		}
+		b, err := digestRanges(ctx, *pair.Copy, ranges) // an error is reported in the same way
+		return err == nil && bytes.Equal(a, b)
 	}
-	second, err := readMiddle(ctx, b) // likewise
-	return err == nil && bytes.Equal(first, second)
+	size := pair.Copy.Size
+	middle := func(n int64) byteRange { return byteRange{(size - n) / 2, n} }
+	switch {
+	case size > glanceBytes && !agreeIn(middle(glanceBytes)): // recordings and images often begin with the same silence or border
+		return false
+	case size <= confirmBytes:
+		return agreeIn(byteRange{0, size})
+	}
+	const third = confirmBytes / 3
+	return agreeIn(byteRange{0, third}, middle(third), byteRange{size - third, third})
 }
 
-// readMiddle returns up to maxComparedBytes from the middle of f, because different recordings and images often begin
-// with the same silence or border.
-func readMiddle(ctx context.Context, f source.File) ([]byte, error) {
+type byteRange struct{ offset, size int64 }
+
+// digestRanges returns a hash of the given ranges of f. The result for a remote file is cached.
+func digestRanges(ctx context.Context, f source.File, ranges []byteRange) ([]byte, error) {
 	key := f
-	key.Name += "#middle" // the plain name is the cache key for the file's first bytes
+	key.Name += fmt.Sprint("#", ranges) // the plain name is the cache key for the file's first bytes
 	return source.Head(ctx, key, func() ([]byte, error) {
 		r, err := source.Open(source.WithPeeking(ctx), f)
 		if err != nil {
 			return nil, err
 		}
 		defer r.Close()
-		middle := make([]byte, min(f.Size, maxComparedBytes))
-		_, err = io.ReadFull(io.NewSectionReader(r, (f.Size-int64(len(middle)))/2, int64(len(middle))), middle)
-		return middle, err
+		digest := sha256.New()
+		for _, part := range ranges {
+			content := make([]byte, part.size)
+			if _, err := io.ReadFull(io.NewSectionReader(r, part.offset, part.size), content); err != nil {
+				return nil, err
+			}
+			digest.Write(content)
+		}
+		return digest.Sum(nil), nil
 	})
 }

@@ -9,7 +9,7 @@ import (
 
 // PlaceholderWarning returns the warning for count placeholders of a cloud drive, the first of which is named first.
 func PlaceholderWarning(first string, count int) string {
-	return fmt.Sprintf("%s: this is %s, such as iCloud Drive, so rows or whole classes may be missing; "+
+	return fmt.Sprintf("%s: found %s, such as iCloud Drive, so rows or whole classes may be missing; "+
 		"download the files that the placeholders stand for, and then remove any placeholders that remain", SummarizeNames(first, count), clutter.Placeholder)
 }
 

@@ -1,6 +1,7 @@
 package indexing
 
 import (
+	"strings"
 	"testing"
 
 	_ "github.com/shardfeed/shardfeed/internal/testsupport/testenv"
@@ -15,6 +16,13 @@ func TestUnsetOptionsDoNotChangeStoredKey(t *testing.T) {
 	var j Job
 	if got := j.describeOptions(); got != released {
 		t.Errorf("the default options are described as\n%s, want\n%s", got, released)
+	}
+	for separator, isRevised := range map[string]bool{" ": false, `\s+`: true} {
+		j := j
+		j.Options.Format.CSV = map[string]string{"sep": separator}
+		if got := j.describeOptions(); strings.Contains(got, "separator 1") != isRevised {
+			t.Errorf("the options with sep=%q are described as %s", separator, got)
+		}
 	}
 	j.Options.Format.Format = "text"
 	if j.describeOptions() == released {

@@ -51,3 +51,12 @@ func TestEqualFileIDsAreNoCycle(t *testing.T) {
 		}
 	}
 }
+
+// A second mount gives a directory another path that no link explains, but its parent's ID shows that IDs are reliable.
+func TestEqualFileIDsAreACycleIfIDsAreReliable(t *testing.T) {
+	top, elsewhere := t.TempDir(), t.TempDir()
+	info, err := os.Stat(top)
+	if err != nil || !(directory{elsewhere + "/", info}).isSameAs(directory{top + "/", info}) {
+		t.Errorf("the second mount is not recognized (%v)", err)
+	}
+}

@@ -109,7 +109,7 @@ class WorkerGroup:
             self._start_polling(worker)
             # macOS may shut down a socket in transit if no process has it open, so keep ours until the worker exists.
             if not is_linux():
-                worker.has_started()
+                _ = worker.process.pid  # waits for the template to fork
 
     @contextmanager
     def _new_worker(

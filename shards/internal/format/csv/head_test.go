@@ -17,7 +17,7 @@ func TestHeadRowsMatchesSplitHeadRows(t *testing.T) {
 		}
 		head := newHead(text)
 		for range 16 {
-			d := dialect{",; "[random.IntN(3)], quoting(random.IntN(4)), random.IntN(2) == 0, random.IntN(2) == 0}
+			d := dialect{",; "[random.IntN(3)], false, quoting(random.IntN(4)), random.IntN(2) == 0, random.IntN(2) == 0}
 			if got, want := head.rows(d), splitHeadRows(text, d); !reflect.DeepEqual(got, want) {
 				t.Fatalf("%q in %+v: got %v, want %v", text, d, got, want)
 			}

@@ -2,6 +2,7 @@ package folder
 
 import (
 	"fmt"
+	"path"
 	"slices"
 	"strings"
 
@@ -42,13 +43,13 @@ func DoubtfulClasses(dataset string, classes []string, files []source.File) (war
 	return slices.DeleteFunc([]string{split, copied, otherForm}, func(warning string) bool { return warning == "" })
 }
 
-// isSplit reports whether the class name is probably a split. Since trains are a common class, "train" counts only if
-// it contains directories that are named like other classes.
+// isSplit reports whether the class name is probably a split. A name such as "train" or "my_val" counts only if its
+// directory contains directories that are named like other classes.
 func isSplit(name string, isClass map[string]bool, files []source.File) bool {
-	if splitname.IsHeldOut(name) {
-		return !isClass["in"+strings.ToLower(name)] && !isClass["In"+strings.ToLower(name)] // valid is a class beside invalid
+	if splitname.IsHeldOut(name) && !hasNegation(name, isClass) && !isInSplitDirectory(files) {
+		return true
 	}
-	if splitname.Topic(name) != "" || !splitname.Has(name, "train") {
+	if !splitname.IsHeldOut(name) && !hasSplitKeyword(name) {
 		return false
 	}
 	return slices.ContainsFunc(files, func(f source.File) bool {
@@ -56,4 +57,28 @@ func isSplit(name string, isClass map[string]bool, files []source.File) bool {
 		inner, _, isNested := strings.Cut(below, "/")
 		return isInside && isNested && inner != name && isClass[inner]
 	})
+}
+
+func hasSplitKeyword(name string) bool {
+	return slices.ContainsFunc(splitname.Words(name), func(word string) bool { return splitname.Keywords[word] != "" })
+}
+
+// hasNegation reports whether another class is the opposite of name, as "1_invalid" is of "0_valid".
+func hasNegation(name string, isClass map[string]bool) bool {
+	letters := func(name string) string { return strings.Join(splitname.Words(name), "") }
+	for other := range isClass {
+		if prefix, ok := strings.CutSuffix(letters(other), letters(name)); ok && slices.Contains([]string{"in", "no", "non", "not", "un"}, prefix) {
+			return true
+		}
+	}
+	return false
+}
+
+// isInSplitDirectory reports whether the class directories of files are in a split's directory, as in train/control.
+func isInSplitDirectory(files []source.File) bool {
+	if len(files) == 0 {
+		return false
+	}
+	parent := path.Base(files[0].Root)
+	return hasSplitKeyword(parent) && splitname.Topic(parent) == ""
 }

@@ -79,8 +79,8 @@ func newZipFolder(ctx context.Context, set *format.Set) (*folder, error) {
 		all, skipped = append(all, files...), append(skipped, hidden...)
 	}
 	switch m := format.MainMediaType(all); {
-	case m == nil && format.HasHEIC(all) && format.FilterByName(all, array.NPY.HasSuffix) == nil:
-		return nil, fmt.Errorf("%s: the archive contains no readable media files; %s", all[0].Root, format.HEICAdvice)
+	case m == nil && format.FilterByName(all, array.NPY.HasSuffix) == nil:
+		return nil, explainMissingMedia(all, skipped)
 	case m == nil:
 		return nil, nil
 	case len(format.FilterByName(all, isMetadata)) > 0:
@@ -104,8 +104,10 @@ func newZipFolder(ctx context.Context, set *format.Set) (*folder, error) {
 			d.Files[i].Root += "/" + common
 		}
 	}
-	d.warnIfUnpackedDiffers(ctx, skipped, common)
-	d.warnAboutSecondCopies(ctx)
+	if !HasMetadata(d.Files) { // otherwise only the listed files are read
+		d.warnIfUnpackedDiffers(ctx, skipped, common)
+		d.warnAboutSecondCopies(ctx)
+	}
 	d.isFlat = !slices.ContainsFunc(d.Files, func(f source.File) bool { return strings.Contains(f.Below(), "/") })
 	return d, nil
 }

@@ -2,6 +2,7 @@ package folder
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -15,10 +16,38 @@ import (
 // This file warns about the names in zip archives that may give wrong rows. It reads no entry.
 
 const unzipWithEncodingAdvice = "unzip the archive with the encoding of the machine that created it, and open the directory; " +
-	"for example, run unzip -O cp850 for Western European, cp866 for Russian, cp932 for Japanese or cp936 for Chinese names"
+	"for example, run python -m zipfile --metadata-encoding cp850 -e a.zip out with Python 3.11 or later, " +
+	"and use cp850 for Western European, cp866 for Russian, cp932 for Japanese or cp936 for Chinese names"
+
+const twoUnderscoresAdvice = "files whose names begin with two underscores are not read in a zip archive, " +
+	"so the unpacked archive would give other rows; unzip it, and open the directory"
+
+// explainMissingMedia returns an error if the entries of an archive without media files show why it has none. skipped
+// lists the entries that archives skip.
+func explainMissingMedia(entries, skipped []source.File) error {
+	all := slices.Concat(entries, skipped)
+	if format.HasHEIC(entries) {
+		return fmt.Errorf("%s: the archive contains no readable media files; %s", entries[0].Root, format.HEICAdvice)
+	} else if found := source.Filter(all, (*source.File).IsCloudPlaceholder); found != nil {
+		return errors.New(format.PlaceholderWarning(found[0].Name, len(found)))
+	} else if found := readOnlyIfUnpacked(skipped, "."); format.MainMediaType(found) != nil {
+		return fmt.Errorf("%s: %s", format.SummarizeNames(found[0].Name, len(found)), twoUnderscoresAdvice)
+	}
+	return nil
+}
+
+// readOnlyIfUnpacked returns the skipped entries that would be read in the unpacked directory named common.
+func readOnlyIfUnpacked(skipped []source.File, common string) []source.File {
+	return source.Filter(skipped, func(f *source.File) bool {
+		rel := strings.TrimPrefix(f.Below(), common+"/")
+		return (format.IsMediaFile(rel) || format.IsCaption(rel)) && !format.IsSkippedInDirectory(rel) && !isClutter(f)
+	})
+}
+
+func isClutter(f *source.File) bool { return clutter.Find(f.Below()).Kind != "" }
 
 func warnAboutPlaceholders(ctx context.Context, entries []source.File) {
-	if found := source.Filter(entries, func(f *source.File) bool { return f.IsPlaceholder() }); found != nil {
+	if found := source.Filter(entries, (*source.File).IsCloudPlaceholder); found != nil {
 		format.Warn(ctx, format.PlaceholderWarning(found[0].Name, len(found)))
 	}
 }
@@ -34,7 +63,6 @@ func warnAboutUndecodedNames(ctx context.Context, entries []source.File) {
 // warnIfUnpackedDiffers warns about clutter that is read, and about files that only one of an archive and its unpacked
 // copy would read. skipped lists the entries that archives skip. common is the directory that contains all of d.Files.
 func (d *folder) warnIfUnpackedDiffers(ctx context.Context, skipped []source.File, common string) {
-	isClutter := func(f *source.File) bool { return clutter.Find(f.Below()).Kind != "" }
 	if found := source.Filter(d.Files, isClutter); found != nil {
 		first := found[0]
 		format.Warn(ctx, format.ClutterWarning(first.Name, len(found), clutter.Find(first.Below()), format.IsSkippedInDirectory(first.Below())))
@@ -45,26 +73,27 @@ func (d *folder) warnIfUnpackedDiffers(ctx context.Context, skipped []source.Fil
 			"so the unpacked archive would give other rows and labels; rename that directory, or remove it from the archive",
 			format.SummarizeNames(found[0].Name, len(found))))
 	}
-	wouldBeRead := func(f *source.File) bool {
-		rel := strings.TrimPrefix(f.Below(), common+"/")
-		return (format.IsMediaFile(rel) || format.IsCaption(rel)) && !format.IsSkippedInDirectory(rel) && !isClutter(f)
-	}
-	if found := source.Filter(skipped, wouldBeRead); found != nil {
-		format.Warn(ctx, fmt.Sprintf("%s: files whose names begin with two underscores are not read in a zip archive, "+
-			"so the unpacked archive would give other rows; unzip it, and open the directory", format.SummarizeNames(found[0].Name, len(found))))
+	if found := readOnlyIfUnpacked(skipped, common); found != nil {
+		format.Warn(ctx, format.SummarizeNames(found[0].Name, len(found))+": "+twoUnderscoresAdvice)
 	}
 }
 
-// warnAboutSecondCopies warns about entries that are named like a copy of another, and have the same checksum.
+// warnAboutSecondCopies warns about entries that are named like a copy of another in the same archive, and have the
+// same checksum.
 func (d *folder) warnAboutSecondCopies(ctx context.Context) {
-	if HasMetadata(d.Files) { // only the listed files are read
-		return
+	differs := func(p format.FilePair) bool {
+		return d.zipEntries[p.Copy.Name].checksum != d.zipEntries[p.Original.Name].checksum
 	}
-	copies := format.FindSecondCopies(format.FilterByName(d.Files, format.MemoizeByExt(format.IsMediaFile)), "")
-	copies = slices.DeleteFunc(copies, func(c format.SecondCopy) bool {
-		return d.zipEntries[c.Copy.Name].checksum != d.zipEntries[c.Original.Name].checksum
-	})
+	var copies []*format.SecondCopy
+	for rest := format.FilterByName(d.Files, format.MemoizeByExt(format.IsMediaFile)); len(rest) > 0; {
+		n := 1
+		for n < len(rest) && rest[n].Root == rest[0].Root {
+			n++
+		}
+		copies, rest = append(copies, format.FindSecondCopies(rest[:n], rest[0].Root+"/")...), rest[n:]
+	}
+	copies = slices.DeleteFunc(copies, func(c *format.SecondCopy) bool { return slices.ContainsFunc(c.Pairs, differs) })
 	if len(copies) > 0 {
-		format.Warn(ctx, copies[0].Warning(len(copies)-1))
+		format.Warn(ctx, copies[0].Warning(copies[1:]))
 	}
 }

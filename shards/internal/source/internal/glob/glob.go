@@ -139,8 +139,8 @@ func (p Pattern) step(states []int, name string, hidden bool) (next []int) {
 	return next
 }
 
-// Hides reports whether rel is in a directory that p skips, but whose files source.ListAll returns as hidden. So is
-// iCloud's placeholder for a file that p selects. If rel is itself a directory, it must end in a slash.
+// Hides reports whether rel is in a directory that p skips, but whose files source.ListAll returns as hidden. It also
+// reports true for iCloud's placeholder of a file that p selects. If rel is itself a directory, it must end in a slash.
 func (p Pattern) Hides(rel string) bool {
 	if target, ok := clutter.ICloudTarget(rel); ok && p.Selects(target) {
 		return !p.Selects(rel)
