@@ -50,5 +50,5 @@ func TestCSVFractionalFillConvertsColumnsToFloat(t *testing.T) {
 }
 
 func TestCSVRejectsUnknownTypeName(t *testing.T) {
-	checkFirstRows(t, writeTextFiles(t, ".csv", "a\n1\n"), shards.Options{Types: map[string]string{"a": "u8"}}, "", "uint64 or category")
+	checkFirstRows(t, writeTextFiles(t, ".csv", "a\n1\n"), shards.Options{Types: map[string]string{"a": "u8"}}, "", "uint64, category or hash:N")
 }

@@ -173,7 +173,7 @@ func configureArrowJob(ctx context.Context, job *indexing.Job, found *discover.F
 		return nil, nil
 	} else if err != nil {
 		return nil, err
-	} else if job.Options.Retype.Any() { // Open also decodes these files instead of mapping them
+	} else if job.Options.ConvertsColumns() { // Open also decodes these files instead of mapping them
 		return t, nil
 	}
 	job.Files, job.Shards = lookUpFiles(found, found.Shards), t.Rows()

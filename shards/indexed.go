@@ -109,6 +109,7 @@ func (o Options) findIndexConflict(x *index.Index) (name string, stored any) {
 		}
 		return false
 	}
+	_, types := o.splitTypes() // shareHashesWithIndex has compared the hashed columns
 	for _, c := range []struct {
 		name    string
 		differs bool
@@ -125,7 +126,7 @@ func (o Options) findIndexConflict(x *index.Index) (name string, stored any) {
 		{"Field", conflicts(o.Field, s.Field), s.Field},
 		{"Orient", conflicts(o.Orient, s.Orient), s.Orient},
 		{"CSV", f.Takes&format.TakesCSV != 0 && !csv.Agree(o.CSV, s.CSV), s.CSV},
-		{"Types", contradicts(o.Types, s.Types), s.Types},
+		{"Types", contradicts(types, s.Types), s.Types},
 	} {
 		if c.differs {
 			return c.name, c.stored

@@ -1,6 +1,7 @@
 package shards
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -10,6 +11,7 @@ import (
 	"github.com/shardfeed/shardfeed/internal/files/atomicdir"
 	"github.com/shardfeed/shardfeed/internal/files/disk"
 	"github.com/shardfeed/shardfeed/internal/files/slashpath"
+	"github.com/shardfeed/shardfeed/shards/internal/classfile"
 	"github.com/shardfeed/shardfeed/shards/internal/histogram"
 	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
 	"github.com/shardfeed/shardfeed/shards/internal/manifest"
@@ -37,7 +39,11 @@ func join(dir string, tables []string) error {
 	if err := atomicdir.MkdirAll(dir); err != nil {
 		return err
 	}
-	if err := checkNoOverwrite(dir, tables); err != nil {
+	classes, err := mergeClassFiles(tables)
+	if err != nil {
+		return err
+	}
+	if err := checkNoOverwrite(dir, tables, classes); err != nil {
 		return err
 	}
 	all := manifest.Manifest{}
@@ -84,11 +90,13 @@ func join(dir string, tables []string) error {
 		return err
 	}
 	defer os.RemoveAll(temp)
-	if err := errors.Join(all.Write(temp, true), histogram.Write(temp, lengths)); err != nil {
+	if err := errors.Join(all.Write(temp, true), histogram.Write(temp, lengths), classfile.Write(temp, classes)); err != nil {
 		return err
 	}
-	if err := disk.Rename(slashpath.Join(temp, histogram.FileName), slashpath.Join(dir, histogram.FileName)); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return err
+	for _, optional := range []string{histogram.FileName, classfile.Name} {
+		if err := disk.Rename(slashpath.Join(temp, optional), slashpath.Join(dir, optional)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return err
+		}
 	}
 	if err := disk.Rename(slashpath.Join(temp, manifest.Name), slashpath.Join(dir, manifest.Name)); err != nil {
 		return err
@@ -109,8 +117,20 @@ func readHistograms(tableDir string, index *manifest.Manifest) ([]histogram.Shar
 	return stored, nil
 }
 
-// checkNoOverwrite returns an error if joining the tables would overwrite a file in dir.
-func checkNoOverwrite(dir string, tables []string) error {
+// mergeClassFiles returns the class file for the shards of all tables, or nil if they need none.
+func mergeClassFiles(tables []string) (merged []byte, err error) {
+	for _, table := range tables {
+		content, err := classfile.Read(table)
+		if err != nil {
+			return nil, err
+		}
+		merged = classfile.Merge(merged, content)
+	}
+	return merged, nil
+}
+
+// checkNoOverwrite returns an error if joining the tables would overwrite a file in dir. classes is their class file.
+func checkNoOverwrite(dir string, tables []string, classes []byte) error {
 	overwriteError := func(name string) error {
 		return fmt.Errorf("joining the tables would overwrite %s: %w; move the file, or use a different output "+
 			"directory", slashpath.Join(dir, name), fs.ErrExist)
@@ -124,6 +144,11 @@ func checkNoOverwrite(dir string, tables []string) error {
 		return err
 	} else if err != nil {
 		return overwriteError(histogram.FileName)
+	}
+	if existing, err := classfile.Read(dir); err != nil {
+		return err
+	} else if existing != nil && classes != nil && !bytes.Equal(existing, classes) {
+		return overwriteError(classfile.Name)
 	}
 	n := 0
 	for _, table := range tables {

@@ -127,11 +127,14 @@ const (
 )
 
 func findFilesFor(path string, opts *Options, mode openMode) (*discover.Found, error) {
+	*opts = opts.withDefaults() // first, because the caller needs the context to clean up after an error
 	if opts.Timeout < 0 {
 		return nil, fault.Optionf("shards: invalid Options.Timeout %v: must not be negative", opts.Timeout)
 	}
-	*opts = opts.withDefaults()
-	var err error
+	err := opts.checkHashTypes()
+	if err != nil {
+		return nil, err
+	}
 	if opts.Context, err = inflight.With(opts.Context); err != nil {
 		return nil, err
 	}
@@ -151,6 +154,7 @@ func findFilesFor(path string, opts *Options, mode openMode) (*discover.Found, e
 	found, err := discover.Find(opts.Context, path, discoverOpts)
 	if err == nil && found.Index != nil {
 		opts.warnAboutIndexOptions(opts.Context, redact.Path(path), found.Index)
+		found.Index, err = opts.shareHashesWithIndex(redact.Path(path), found.Index)
 	}
 	isLocalIndex := err == nil && found.Index != nil && !source.IsRemote(path)
 	if isLocalIndex && source.IsRemote(found.Index.Files.Base) {

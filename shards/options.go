@@ -37,7 +37,7 @@ type Options struct {
 	// The name "*" applies to all other columns except images. If such a column has nulls and its type cannot
 	// represent the value, it is converted to float64. In datasets over 256 MiB, this may be an error instead.
 	Fill map[string]float64
-	// FillText is like Fill for columns of text, bytes or categories.
+	// FillText is like Fill for columns of text, bytes, categories or hash codes.
 	FillText map[string]string
 	// LooseFill allows Fill and FillText to include columns that are not read, and converts named columns to
 	// float64 when necessary, as "*" does. It is useful for values computed from a whole table, such as medians.
@@ -139,6 +139,9 @@ type Options struct {
 	//
 	// In any format, the type category converts values to int64 codes (see [Table.Categories]). Codes follow the
 	// sorted order of the names. A test or validation split uses the codes of the training split next to it.
+	//
+	// The type hash:N, such as hash:1000000, converts text, bytes and integers to int64 codes below N, without a list
+	// of names. A code is the XXH3-64 hash of the value's text, modulo N. A list gets one code for each item.
 	Types map[string]string
 	// Categories makes columns categorical, and lists their category names in code order. Values that are not
 	// listed get the next codes, with a warning. Nulls stay null, unless Fill specifies a code or FillText a name.
@@ -237,6 +240,7 @@ func (o Options) hasUntrimmedColumnName() bool {
 
 // readOptions returns the subset of o that controls how rows are read from memory-mapped shards.
 func (o Options) readOptions() mapped.Options {
+	hashes, _ := o.splitTypes()
 	return mapped.Options{
 		Selection: schema.Selection{
 			Columns:     o.Columns,
@@ -245,6 +249,7 @@ func (o Options) readOptions() mapped.Options {
 			Matrices:    o.Matrices,
 			Fill:        o.Fill,
 			FillText:    o.FillText,
+			Hashes:      hashes,
 			LooseFill:   o.LooseFill,
 			LoosePad:    o.LoosePad,
 			Pad:         o.Pad,
@@ -256,6 +261,7 @@ func (o Options) readOptions() mapped.Options {
 		Checksums: o.Checksums,
 		Alloc:     o.Alloc,
 		Types:     o.Types,
+		Coded:     slices.Sorted(maps.Keys(hashes)),
 		Warn: func(messages []string) {
 			for _, message := range messages {
 				o.Warn(message)
@@ -266,6 +272,7 @@ func (o Options) readOptions() mapped.Options {
 
 // cacheOptions returns the subset of o that controls how files are decoded into the cache.
 func (o Options) cacheOptions() cache.Options {
+	hashes, types := o.splitTypes()
 	return cache.Options{
 		Dir:  o.Cache,
 		Size: o.CacheSize,
@@ -276,7 +283,8 @@ func (o Options) cacheOptions() cache.Options {
 			Documents: o.Documents,
 			EndOfText: o.EndOfText,
 			Marker:    o.Marker,
-			Types:     o.Types,
+			Types:     types,
+			Hashes:    hashes,
 			CSV:       o.CSV,
 			Field:     o.Field,
 			Orient:    o.Orient,

@@ -119,7 +119,7 @@ func openScanStream(path string, found *discover.Found, opts Options, cfg scan.C
 	cfg.Files = found.Files
 	cfg.Index = found.Index
 	cfg.Names = listFiles(found)
-	cfg.Declared = opts.Types
+	_, cfg.Declared = opts.splitTypes()
 	cfg.Lost = found.Lost
 	switch {
 	case found.Index != nil:

@@ -87,6 +87,7 @@ func (r *TypedReader) addKey(key typedKey) {
 	if slices.Contains(r.flat.PandasIndex(), key.declared.Name) {
 		key.declared.Facts |= coltype.Index
 	}
+	key.declared.Hash = r.flat.traits.Encodings[key.declared.Name].Hash()
 	r.keys = append(r.keys, key)
 }
 

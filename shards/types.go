@@ -59,16 +59,17 @@ func (o Options) retypeOptions() retype.Options {
 	return r
 }
 
-// openRetyped opens the dataset with the column type conversions in r. If r specifies any conversion, even Arrow
+// openRetyped opens the dataset with the column type conversions in r. If any column is converted or hashed, even Arrow
 // files are decoded into the cache instead of being memory-mapped.
 func openRetyped(path string, found *discover.Found, opts Options, r retype.Options) (_ mapped.Reader, err error) {
 	path = redact.Path(path)
 	if found.Index != nil {
 		return openIndex(path, found.Index, opts, r)
-	} else if !r.Any() {
-		return mapOrDecode(path, found, opts)
 	}
 	o := retypedCacheOptions(found, opts, r)
+	if !o.ConvertsColumns() {
+		return mapOrDecode(path, found, opts)
+	}
 	f, files := found.Format, found.Files
 	if found.Shards != nil {
 		if err := checkShards(path, found, opts); err != nil {
@@ -84,11 +85,12 @@ func openRetyped(path string, found *discover.Found, opts Options, r retype.Opti
 // retypedCacheOptions returns the options for decoding the dataset with the column type conversions in r.
 func retypedCacheOptions(found *discover.Found, opts Options, r retype.Options) cache.Options {
 	o := opts.cacheOptionsFor(found)
-	o.Retype, o.Read.Categories = r, slices.Sorted(maps.Keys(r.Categories))
+	o.Retype, o.Read.Coded = r, append(o.Read.Coded, slices.Sorted(maps.Keys(r.Categories))...)
 	o.Read.Types = maps.Clone(opts.Types)
 	o.Read.FillText = maps.Clone(opts.FillText)
+	_, types := opts.splitTypes()
 	o.Format.Types = map[string]string{}
-	maps.Copy(o.Format.Types, opts.Types)
+	maps.Copy(o.Format.Types, types)
 	for name := range r.Categories {
 		delete(o.Read.Types, name)
 		delete(o.Read.FillText, name)

@@ -17,6 +17,7 @@ from typing import Any
 from . import (
     annotated,
     contest,
+    clicks,
     drop_in,
     images,
     pace,
@@ -43,7 +44,7 @@ from .recipe import Job
 
 MODULES = (
     *(shapes, starts, unchanged, images, remote, tokens, streams, remote_streams, packed_images),
-    *(tables, parquet, user_code, annotated, restarts, drop_in, stored, preparing, waits, pace),
+    *(tables, clicks, parquet, user_code, annotated, restarts, drop_in, stored, preparing, waits, pace),
 )
 RECIPES = {recipe.name: recipe for module in MODULES for recipe in module.RECIPES}
 GROUPS = {

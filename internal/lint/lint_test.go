@@ -40,6 +40,7 @@ sampler  <
 shards   < github.com/apache/arrow/go/v15 github.com/google/flatbuffers github.com/ebitengine/purego
 shards/internal/discover < go.yaml.in/yaml/v3 github.com/zeebo/xxh3
 shards/internal/format < github.com/apache/arrow/go/v15 github.com/parquet-go github.com/klauspost/compress google.golang.org/protobuf
+shards/internal/hashcode < github.com/zeebo/xxh3
 shards/internal/source < github.com/Azure/azure-sdk-for-go github.com/aws/aws-sdk-go-v2 github.com/aws/smithy-go github.com/minio/crc64nvme golang.org/x/oauth2
 loader   <
 python   <
@@ -207,14 +208,16 @@ func TestCorePackagesHaveMinimalDependencies(t *testing.T) {
 // layers lists the packages in shards/internal, and the sibling packages that each may import.
 const layers = `
 source    <
-schema    <
+hashcode  <
+classfile <
+schema    < hashcode
 cpucache  <
 csvscan   <
 histogram <
 strips    < cpucache
-ipcfile   < source schema strips
+ipcfile   < source schema strips classfile
 manifest  < ipcfile
-format    < source schema ipcfile csvscan
+format    < source schema ipcfile csvscan hashcode
 residency < source schema ipcfile mapped histogram progress
 retype    < schema ipcfile format
 scanlog   < format
@@ -223,7 +226,7 @@ target    < source
 decode    < source ipcfile manifest format mapped
 index     < histogram source ipcfile format
 discover  < histogram source ipcfile manifest format index
-mapped    < histogram source schema ipcfile manifest cpucache strips
+mapped    < histogram source schema ipcfile manifest cpucache strips classfile hashcode
 filecopy  < source progress
 cache     < source schema ipcfile manifest format index mapped residency retype scanlog progress decode filecopy
 indexing  < histogram source ipcfile manifest format index scanlog progress target cache

@@ -196,3 +196,36 @@ func TestUploadWarnsAboutRetryDelay(t *testing.T) {
 		t.Errorf("the warning is %q, and the error %v", warning, err)
 	}
 }
+
+// Names that don't fit in a schema reach the output from every part, in a directory and in a bucket.
+func TestConversionKeepsLargeCategories(t *testing.T) {
+	names := []string{"a", strings.Repeat("b", 4<<20)}
+	file := filepath.Join(t.TempDir(), "rows.csv")
+	if err := os.WriteFile(file, []byte("user,y\n"+strings.Repeat("a,1\n", 4)), 0o666); err != nil {
+		t.Fatal(err)
+	}
+	bucket, _, url := startFakeS3(t)
+	table, err := shards.Open(file, shards.Options{Categories: map[string][]string{"user": names}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer table.Close()
+	for _, out := range []string{filepath.Join(t.TempDir(), "out"), url} {
+		for part := range 2 {
+			if _, err := Write(t.Context(), table, out, Options{Rows: 2, Parts: 2, Part: part}); err != nil {
+				t.Fatal(err)
+			}
+		}
+		copied, err := shards.Open(out, shards.Options{})
+		if err != nil {
+			t.Fatal(err)
+		}
+		if !slices.Equal(copied.Columns()[0].Classes, names) {
+			t.Errorf("%s has other class names", out)
+		}
+		copied.Close()
+	}
+	if keys := bucket.Keys(); slices.ContainsFunc(keys, func(key string) bool { return strings.Contains(key, ".upload/") }) {
+		t.Errorf("the bucket still has temporary objects: %q", keys)
+	}
+}

@@ -29,8 +29,8 @@ func withExactColumns(keys []coltype.Field) (columns []coltype.Field) {
 	return columns
 }
 
-// arrowSchema returns the Arrow schema for a shard with the given columns.
-func arrowSchema(columns []coltype.Field) (*arrow.Schema, error) {
+// arrowSchema returns the Arrow schema for a shard with the given columns, and the class file that it refers to, if any.
+func arrowSchema(columns []coltype.Field) (_ *arrow.Schema, classFile []byte, err error) {
 	fields := make([]arrow.Field, len(columns))
 	features := map[string]any{}
 	for i, c := range columns {
@@ -39,9 +39,9 @@ func arrowSchema(columns []coltype.Field) (*arrow.Schema, error) {
 			features[c.Name] = huggingFaceFeature(c)
 		}
 	}
-	pairs, err := ipcfile.EncodeFeatures(features)
+	pairs, classFile, err := ipcfile.EncodeFeatures(features)
 	metadata := arrow.MetadataFrom(pairs)
-	return arrow.NewSchema(fields, &metadata), err
+	return arrow.NewSchema(fields, &metadata), classFile, err
 }
 
 func arrowField(f coltype.Field, name string) arrow.Field {

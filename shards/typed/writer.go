@@ -53,15 +53,15 @@ func Create(dir string, cfg Config) (*Writer, error) {
 	fields := slices.Clone(withExactColumns(cfg.Keys))
 	for i := range fields {
 		meaning := &fields[i].Meaning
-		meaning.Encodings = meaning.Encodings.WithFormat(cfg.Format)
+		meaning.Encodings = meaning.Encodings.WithFormat(cfg.Format).WithHash(fields[i].Hash)
 	}
-	schema, err := arrowSchema(fields)
+	schema, classFile, err := arrowSchema(fields)
 	if err != nil {
 		return nil, err
 	}
 	w := &Writer{dir: dir, config: cfg, columns: make([]outputColumn, len(fields))}
 	shards := mapped.WriterConfig{RowsPerShard: cfg.RowsPerShard, Kinds: map[string]string{}, Meanings: map[string]string{}}
-	shards.Typed = &ipcfile.Typed{Schema: schema, Data: w.buildArray}
+	shards.Typed = &ipcfile.Typed{Schema: schema, ClassFile: classFile, Data: w.buildArray}
 	if cfg.RowsPerShard == 0 {
 		shards.RowsPerShard = math.MaxInt
 	}

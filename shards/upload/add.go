@@ -14,6 +14,7 @@ import (
 	"slices"
 
 	"github.com/shardfeed/shardfeed/internal/files/slashpath"
+	"github.com/shardfeed/shardfeed/shards/internal/classfile"
 	"github.com/shardfeed/shardfeed/shards/internal/histogram"
 	"github.com/shardfeed/shardfeed/shards/internal/manifest"
 	"github.com/shardfeed/shardfeed/shards/internal/source"
@@ -86,6 +87,11 @@ func readTable(table, dir string) (shard *storedShard, file string, err error) {
 	shard = &storedShard{Table: table, Shard: index.Shards[0], Schema: index.Schema}
 	if index.Version != manifest.VersionPlain {
 		shard.Version = index.Version
+	}
+	if shard.classFile, err = classfile.Read(dir); err != nil {
+		return nil, "", err
+	} else if shard.classFile != nil {
+		shard.Classes = classfile.Digest(shard.classFile)
 	}
 	lengths, err := histogram.Read(dir, 1)
 	if lengths != nil {
@@ -217,6 +223,9 @@ func (a *Attempt) checkRegistered() error {
 
 // upload copies the local file to the object store as the shard s.
 func (a *Attempt) upload(s *storedShard, file string) error {
+	if err := a.storeClassFile(s); err != nil {
+		return err
+	}
 	f, err := os.Open(file)
 	if err != nil {
 		return err

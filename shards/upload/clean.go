@@ -117,7 +117,7 @@ func (o output) discard(ctx context.Context, found *listing) error {
 	return o.removeMarkers(ctx, found)
 }
 
-// removeRecords removes the log records of every part, and then the plan. Each log is removed from newest to oldest,
+// removeRecords removes the log records of every part, their class files, and then the plan. Each log is removed from newest to oldest,
 // so that a crash leaves no gap in it.
 func (o output) removeRecords(ctx context.Context, found *listing) error {
 	parts := slices.Collect(maps.Keys(found.records))
@@ -133,6 +133,10 @@ func (o output) removeRecords(ctx context.Context, found *listing) error {
 		}
 		return nil
 	})
+	if err == nil {
+		isOther := func(name string) bool { return !strings.HasPrefix(name, classesPrefix) }
+		err = o.remove(ctx, slices.DeleteFunc(slices.Clone(found.planAndRecords), isOther)...)
+	}
 	if err != nil || !found.has(planName) {
 		return err
 	}

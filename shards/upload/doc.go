@@ -24,6 +24,7 @@ package upload
 //	.upload/attempt-TOKEN             registers the token, marking its shards as part of the upload
 //	.upload/plan.json                 the number of parts, and Config.Plan
 //	.upload/record-00003-000001.json  record 1 of part 3
+//	.upload/classes-SHA256            a class file that records refer to; see package classfile
 //	.upload/commit-TOKEN.json         the files that an attempt will write to finish the output
 //
 // Begin (upload.go) fails if the prefix has any other object. It registers the token, creates the plan

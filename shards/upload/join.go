@@ -13,6 +13,7 @@ import (
 	"strings"
 
 	"github.com/shardfeed/shardfeed/internal/base/parallel"
+	"github.com/shardfeed/shardfeed/shards/internal/classfile"
 	"github.com/shardfeed/shardfeed/shards/internal/histogram"
 	"github.com/shardfeed/shardfeed/shards/internal/manifest"
 	"github.com/shardfeed/shardfeed/shards/internal/schema"
@@ -77,12 +78,14 @@ func (a *Attempt) Join(parts []Part, hidden map[string][]byte) error {
 	if len(shards) == 0 {
 		return errors.Join(fmt.Errorf("%s: there is nothing to write because no shards were uploaded", a.out), a.removeEmptyOutput())
 	}
-	c, err := a.newCommit(shards, hidden)
-	if err != nil {
-		return err
+	c, failure := a.newCommit(shards, hidden)
+	if failure != nil && !errors.Is(failure, fs.ErrNotExist) { // an attempt that has finished may have removed a class file
+		return failure
 	}
 	a.joinedShards = shards
-	failure := a.commit(c, shards)
+	if failure == nil {
+		failure = a.commit(c, shards)
+	}
 	finished, err := a.Finished()
 	isConflict := errors.Is(err, fs.ErrExist) || errors.Is(err, ErrOvertaken)
 	isCommitUnconfirmed := err != nil && failure == nil
@@ -99,9 +102,9 @@ func (a *Attempt) newCommit(shards []*storedShard, hidden map[string][]byte) (*c
 	c := &commit{Token: a.token, Plan: a.cfg.Plan, First: a.firstManifest(), Files: map[string][]byte{}}
 	for name, content := range hidden {
 		isHiddenName := strings.HasPrefix(name, ".") && fs.ValidPath(name) && !strings.Contains(name, "/")
-		if !isHiddenName || name == histogram.FileName || len(content) == 0 {
+		if !isHiddenName || name == histogram.FileName || name == classfile.Name || len(content) == 0 {
 			return nil, fmt.Errorf("%s: cannot upload hidden file %q: it must not be empty, "+
-				"and its name must start with a dot, contain no slashes, and differ from %q", a.out, name, histogram.FileName)
+				"and its name must start with a dot, contain no slashes, and differ from %q and %q", a.out, name, histogram.FileName, classfile.Name)
 		}
 		c.Files[name] = content
 	}
@@ -134,6 +137,11 @@ func (a *Attempt) newCommit(shards []*storedShard, hidden map[string][]byte) (*c
 		c.Files[path.Join(table, manifest.Name)] = text
 		if text := histogram.Format(lengths); text != nil {
 			c.Files[path.Join(table, histogram.FileName)] = text
+		}
+		if text, err := a.mergeClassFiles(table, shards); err != nil {
+			return nil, err
+		} else if text != nil {
+			c.Files[path.Join(table, classfile.Name)] = text
 		}
 	}
 	for _, s := range shards {

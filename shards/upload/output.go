@@ -33,7 +33,7 @@ func recordName(part, number int) string {
 }
 
 var hiddenName = lazy.Regexp(`^` + regexp.QuoteMeta(manifest.UploadDir) +
-	`(?:plan\.json|attempt-(` + manifest.TokenPattern + `)|commit-(` + manifest.TokenPattern + `)\.json|record-(\d{5})-(\d{6,9})\.json)$`)
+	`(?:plan\.json|classes-[0-9a-f]{64}|attempt-(` + manifest.TokenPattern + `)|commit-(` + manifest.TokenPattern + `)\.json|record-(\d{5})-(\d{6,9})\.json)$`)
 
 // existsError is an error with a custom message that wraps fs.ErrExist.
 type existsError string
@@ -121,7 +121,7 @@ type listing struct {
 	attempts       map[string]bool        // the tokens of the registered attempts
 	commits        []string               // the tokens of the attempts that stored a commit
 	records        map[int]int            // the length of each part's log (highest record number + 1)
-	planAndRecords []string               // the object names of the plan and the log records
+	planAndRecords []string               // the object names of the plan, the log records and their class files
 	others         []string               // the names of all remaining objects, such as shards
 }
 

@@ -39,6 +39,9 @@ type storedShard struct {
 	Version int                         `json:"version,omitempty"` // the manifest version; 0 means version 1
 	Schema  []batch.Field               `json:"schema"`
 	Lengths map[string]histogram.Counts `json:"lengths,omitempty"`
+	Classes string                      `json:"classes,omitempty"` // the digest of the shard's class file, if it has one
+
+	classFile []byte // that file, until Attempt.storeClassFile has been called
 }
 
 // record is an entry in a part's append-only log. It either adds a shard or marks the part as done.

@@ -64,9 +64,10 @@ type Attempt struct {
 	start          Part     // the part's progress at the time of Begin
 	otherRecord    string   // the object name of another part's record, or ""; see OtherNote
 
-	pendingAdd     chan error      // receives the result of the background upload; nil if there is none
-	err            error           // the error from an earlier Add or Done
-	uploadedShards map[string]bool // the names of the shards that this attempt may have created
+	pendingAdd     chan error        // receives the result of the background upload; nil if there is none
+	err            error             // the error from an earlier Add or Done
+	uploadedShards map[string]bool   // the names of the shards that this attempt may have created
+	classFiles     map[string][]byte // the class files that this attempt has stored, by digest
 
 	// These flags determine what Close may remove; see cleanUpOnClose. A request can take effect even if its
 	// response is lost, so registered and committing are set before their requests are sent.

@@ -51,7 +51,7 @@ func unlink(name string, closeFile func() error) error {
 	// take that denial for a file in use, and retry.
 	err := os.Rename(name, outside)
 	if errors.Is(err, windows.ERROR_SHARING_VIOLATION) {
-		err = disk.Rename(name, outside)
+		err = disk.Rename(name, outside) // if this fails too, the file is removed in place
 	}
 	if err == nil {
 		return disk.Remove(outside)

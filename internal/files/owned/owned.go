@@ -19,7 +19,7 @@ import (
 )
 
 // Table is a regular expression for the names of the files that a shards.Writer creates.
-const Table = `part-\d{5,}\.arrow|index\.json|\.lengths`
+const Table = `part-\d{5,}\.arrow|index\.json|\.lengths|\.classes`
 
 // Layout describes the files that shardfeed writes to a directory.
 type Layout struct{ paths func() *regexp.Regexp }

@@ -109,6 +109,7 @@ type Notes struct {
 	Feature       string `json:"feature,omitempty"` // the Hugging Face datasets feature, as JSON
 	Extension     string `json:"extension,omitempty"`
 	ExtensionData string `json:"extension_data,omitempty"`
+	Hash          string `json:"hash,omitempty"` // see traits.Encodings.Hash
 }
 
 // Type summarizes the values seen so far in a column or field. The zero Type has seen no values.

@@ -36,7 +36,7 @@ const (
 	packedLength            // the length of a stream's packed rows
 	tooLong                 // the number of documents that Packing.TooLong drops
 	orderedRows             // the row count and checksum of a dataset that is mixed with streams
-	fileFormat              // the Options.Format of a table or stream
+	readOption              // the Options.Format or a hash type of a table or stream
 )
 
 // packedLengthPrefix begins a fact of the kind packedLength.
@@ -79,8 +79,8 @@ func parseFact(text string) Fact {
 		f.kind, f.count = epochLength, parseNumber(epochText)
 	case strings.HasPrefix(words, "a selection of"), strings.HasPrefix(words, "row weights"):
 		f.kind = selection
-	case strings.HasPrefix(words, "the format "):
-		f.kind = fileFormat
+	case strings.HasPrefix(words, "the format "), strings.HasPrefix(words, "the type "):
+		f.kind = readOption
 	case strings.HasPrefix(words, "mixture weights ["):
 		f.kind = mixtureWeights
 		f.shares, _, _ = strings.Cut(strings.TrimPrefix(words, "mixture weights ["), "]")

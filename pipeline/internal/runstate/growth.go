@@ -33,8 +33,8 @@ func (r *reconciler) checkSourceGrowth(id int, saved, current Source, set *view.
 	if err := r.checkGrowth(label, saved, current, midEpoch); err != nil {
 		return 0, err
 	}
-	// The facts of a source that reads files directly are its row count, and possibly its format.
-	isDerived := slices.ContainsFunc(current.Facts[1:], func(f Fact) bool { return !f.isTopLevel(fileFormat) })
+	// The facts of a source that reads files directly are its row count, and possibly its format and hash types.
+	isDerived := slices.ContainsFunc(current.Facts[1:], func(f Fact) bool { return !f.isTopLevel(readOption) })
 	if isDerived {
 		return 0, fmt.Errorf("%s has grown since the state was saved (saved: [%s], current: [%s]), "+
 			"but rows cannot be added to a mixture source that is packed, concatenated or otherwise derived; %s",

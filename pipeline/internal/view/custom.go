@@ -74,6 +74,8 @@ func typeName(t *shards.Table, c shards.Column) string {
 	switch {
 	case t.Categories()[c.Name] != nil:
 		return "category"
+	case t.Traits().Encodings[c.Name].Hash() != "":
+		return t.Traits().Encodings[c.Name].Hash()
 	case c.Kind == "number":
 		return c.Type.String()
 	}

@@ -53,6 +53,7 @@ func openStreamSet(cfg stream.Config, length int, mode ReadMode) (*Set, error) {
 	// Describe the stream for checkpoints, so that resuming can detect a different dataset.
 	s.addProperty("a stream")
 	s.addFormatProperty()
+	s.addHashProperties()
 	if cfg.Window > 0 { // the user has chosen the size of the shuffle windows
 		s.addProperty("windows of %d rows", cfg.Window)
 	}

@@ -410,7 +410,9 @@ def test_transform_gets_an_image_that_only_pillow_reads(tmp_path, other):
     (tmp_path / "cat").mkdir()
     for name, content in {"0.jpg": file, "1.jpg": other}.items():
         (tmp_path / "cat" / name).write_bytes(content)
-    loader = Loader(tmp_path, 1, shuffle=False, num_workers=0, transform=lambda row: {"pixels": numpy.array(row["image"])})
+    loader = Loader(
+        tmp_path, 1, shuffle=False, num_workers=0, transform=lambda row: {"pixels": numpy.array(row["image"])}
+    )
     batches = iter(loader)
     assert numpy.array_equal(next(batches)["pixels"][0], numpy.asarray(Image.open(io.BytesIO(file))))
     with pytest.raises(OSError, match="unknown image format"):

@@ -294,7 +294,7 @@ def test_pretraining_guide_tokenizes_and_resumes_on_three_ranks(pretraining, tor
 
 def test_tables_guide_fits_accurate_model(guide, torch):
     page = guide("tables.md")
-    inspect, train = page.lines
+    inspect, train, _ = page.lines
     random = np.random.default_rng(0)
     lines = ["price,rooms,area,age,city"]
     for i in range(5000):
@@ -304,12 +304,20 @@ def test_tables_guide_fits_accurate_model(guide, torch):
 
     assert "Bern" in page.run_shardfeed(inspect)
     printed, steps = page.run_python(train)
-    page.check_output(printed, numbers_vary=True)
+    assert matches_documented_output(printed, page.outputs()[0], numbers_vary=True), printed
     # The standard deviation of the prices is 1.4.
     assert float(re.fullmatch(r"RMSE (\S+) on 500 houses\n", printed)[1]) < 0.2
     assert samples_of(steps, epoch=9) == list(range(4500))
     prices = [price for step, rows in steps.items() if step[1] == 0 for _, price in rows]
     assert len(set(prices)) == len(prices) == 5000  # each house is in exactly one split
+
+
+def test_tables_guide_hashes_click_logs(guide, torch):
+    pytest.importorskip("xxhash")
+    page = guide("tables.md")
+    Path("clicks.csv").write_text("clicked,user,site\n1,68fd1e64,news\n0,05db9164,\n")
+    printed, _ = page.run_python(page.lines[2])
+    assert printed == page.outputs()[1]
 
 
 def test_cache_sizing_commands(guide, monkeypatch):

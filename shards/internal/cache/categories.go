@@ -12,9 +12,9 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/retype"
 )
 
-// visitCategories calls visit with the category names found in each part, possibly from several goroutines. It takes
-// the names from the scan log where possible, and otherwise reads the part.
-func (s *scan) visitCategories(ctx context.Context, r retype.Options, visit func(partAddress, retype.Seen) error) error {
+// collectCategories adds the category names of each part to all, and then calls visit for that part, possibly from several
+// goroutines. It takes the names from the scan log where possible, and otherwise reads the part.
+func (s *scan) collectCategories(ctx context.Context, all *retype.Collector, visit func(partAddress, *retype.Seen)) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	check := func(err error) {
@@ -23,24 +23,25 @@ func (s *scan) visitCategories(ctx context.Context, r retype.Options, visit func
 		}
 	}
 	var missing []listedPart
-	var found []retype.Seen
+	var found []*retype.Seen
 	for _, m := range s.parts {
-		seen := retype.Seen{Names: map[string]map[string]bool{}, Classes: map[string][]string{}}
-		if s.log.Get("names-"+m.key, &seen) {
-			check(visit(m.addr, seen))
+		seen := retype.NewSeen()
+		if s.log.Get("names-"+m.key, seen) {
+			check(all.AddLogged(seen))
+			visit(m.addr, seen)
 		} else if s.isAssigned(m.addr.Group) {
 			missing, found = append(missing, m), append(found, seen)
 		}
 	}
 	s.warnIfLargeDownload(totalPartBytes(missing), "find the categories")
 	onPartDone := func(i int) {
-		check(visit(missing[i].addr, found[i]))
+		visit(missing[i].addr, found[i])
 		if ctx.Err() == nil && found[i].WorthLogging() {
 			s.log.Put("names-"+missing[i].key, found[i])
 		}
-		found[i] = retype.Seen{}
+		found[i] = nil
 	}
-	err := s.visitBlocks(ctx, missing, onPartDone, func(i int, columns []format.Column) { check(found[i].Add(r, columns)) })
+	err := s.visitBlocks(ctx, missing, onPartDone, func(i int, columns []format.Column) { check(all.AddBlock(found[i], columns)) })
 	return cmp.Or(context.Cause(ctx), err)
 }
 
@@ -48,35 +49,33 @@ func (s *scan) visitCategories(ctx context.Context, r retype.Options, visit func
 // by the user or by the file's metadata come first, followed by the remaining names in sorted order.
 func (s *scan) findCategories(ctx context.Context, r retype.Options) (map[string][]string, error) {
 	var mu sync.Mutex
-	found, all := map[string]map[string]bool{}, maps.Clone(r.Categories)
+	found, all, hasLists := retype.NewCollector(r), maps.Clone(r.Categories), map[string]bool{}
 	firstPart := map[string]partAddress{} // the first part that contains each column; its metadata may list the class names
-	err := s.visitCategories(ctx, r, func(at partAddress, seen retype.Seen) (err error) {
+	err := s.collectCategories(ctx, found, func(at partAddress, seen *retype.Seen) {
 		mu.Lock()
 		defer mu.Unlock()
-		for column, names := range seen.Names {
-			if found[column] == nil {
-				found[column], firstPart[column] = map[string]bool{}, at
+		for column := range seen.Names {
+			if first, ok := firstPart[column]; !ok || cmp.Or(at.Group-first.Group, at.Nth-first.Nth) < 0 {
+				firstPart[column] = at
 			}
-			if first := firstPart[column]; cmp.Or(at.Group-first.Group, at.Nth-first.Nth) <= 0 && len(r.Categories[column]) == 0 {
-				all[column], firstPart[column] = seen.Classes[column], at
+			if declared, ok := r.Categories[column]; ok && len(declared) == 0 && firstPart[column] == at {
+				all[column] = seen.Classes[column]
 			}
-			maps.Copy(found[column], names)
-			err = cmp.Or(err, retype.CheckCount(column, found[column]))
+			hasLists[column] = hasLists[column] || seen.Lists[column]
 		}
-		return err
 	})
 	if err != nil {
 		return nil, err
 	}
-	for column, known := range all {
-		if found[column] == nil {
+	for _, column := range slices.Sorted(maps.Keys(all)) {
+		if _, exists := firstPart[column]; !exists {
 			format.Warn(ctx, fmt.Sprintf("Options.Types has no effect: there is no column %q", column))
+		} else if hasLists[column] {
+			format.Warn(ctx, fmt.Sprintf("%s: column %q contains lists, and each whole list is one category; "+
+				"to get a code for each item, use the type hash:N in Options.Types", s.path, column))
 		}
-		for _, name := range known {
-			delete(found[column], name)
-		}
-		undeclared := slices.Collect(maps.Keys(found[column]))
-		format.SortCategories(undeclared)
+		known := all[column]
+		undeclared := found.Undeclared(column, known)
 		all[column] = slices.Concat(known, undeclared)
 		if len(r.Categories[column]) > 0 && len(undeclared) > 0 {
 			format.Warn(ctx, fmt.Sprintf("%s: column %q has categories that are not in the training split or the "+

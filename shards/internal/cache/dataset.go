@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"io/fs"
+	"maps"
 	"os"
 	"path/filepath"
 	"slices"
@@ -59,8 +60,9 @@ type dataset struct {
 	listingHash string // hash of the source file listing
 	groupCache  fileGroupCache
 	retyper     func() retype.Retyper
-	view        index.View // schema and row counts from the index, if there is one
-	salt        string     // mixed into the chunk keys if there is an index
+	categoryKey func() string // returns a hash of meta.Categories
+	view        index.View    // schema and row counts from the index, if there is one
+	salt        string        // mixed into the chunk keys if there is an index
 
 	report        func(progress.Report)
 	warn          func(messages []string)
@@ -133,6 +135,7 @@ type chunkInfo struct {
 func newDataset(ctx context.Context, in input, opts Options, plan *format.Plan) (_ *dataset, err error) {
 	d := &dataset{input: in, ctx: ctx, opts: opts, wanted: opts.Format.Wanted, report: opts.Progress, warn: LimitWarnings(opts.Warn)}
 	d.opts.mode = format.Mode{Whole: opts.Read.WholeColumns(), Nested: &d.sawNested, Plan: plan, Skip: opts.mode.Skip}
+	d.opts.mode.Categories = slices.Collect(maps.Keys(opts.Retype.Categories))
 	if d.root, err = cachedir.Root(opts.Dir); err != nil {
 		return nil, err
 	}
@@ -181,11 +184,15 @@ func newDataset(ctx context.Context, in input, opts Options, plan *format.Plan) 
 	if in.mayHaveAmbiguousNull() { // entries of release 0.10 and earlier lack the warning
 		d.optionsKey = scanlog.Key(d.optionsKey, "NULL partition")
 	}
+	if len(opts.Retype.Categories) > 0 { // release 0.11 and earlier expect the names in every shard
+		d.optionsKey = scanlog.Key(d.optionsKey, "shards without category names")
+	}
 	d.variantKey = scanlog.Key(d.optionsKey, variant) + versionSuffix(entryVersion(in.format))
 	d.dir = d.entryDir(d.wanted, d.skipsBadRows())
 	absolute := cachedir.Absolute(in.path)
 	d.createEntry = func() error { return cachedir.Record(d.dir, absolute, d.listingHash, local) }
 	d.retyper = sync.OnceValue(func() retype.Retyper { return retype.New(opts.Retype, d.meta.Categories) })
+	d.categoryKey = sync.OnceValue(func() string { return scanlog.Key(stabletext.Sprintf("%q", d.meta.Categories)) })
 	return d, nil
 }
 

@@ -180,10 +180,14 @@ func (s *scan) runFromIndex(ctx context.Context) error {
 // key is computed on demand.
 func (d *dataset) chunkKey(i int) string {
 	p := d.meta.Chunks[i]
-	if d.index != nil {
-		return scanlog.Key(d.indexKey(p.First, p.Last), strconv.Itoa(p.Rows[0]))
+	if d.index == nil {
+		return p.Key
 	}
-	return d.meta.Chunks[i].Key
+	key := scanlog.Key(d.indexKey(p.First, p.Last), strconv.Itoa(p.Rows[0]))
+	if len(d.meta.Categories) > 0 { // other files may have changed the codes
+		key = scanlog.Key(key, d.categoryKey())
+	}
+	return key
 }
 
 // indexKey returns a fingerprint of the parts from first to last, based on the file metadata in the index.

@@ -39,6 +39,13 @@ func DecodeInMemory(ctx context.Context, part format.Part, floats []string, opts
 			needs.apply(&types[i])
 		}
 	}
+	for _, block := range blocks { // a schema does not tell whether the codes of JSON values are lists
+		for i, c := range block {
+			if opts.Hashes[c.Name] > 0 && c.Ragged() && len(types[i].Shape) == 0 {
+				types[i].Shape = format.Ragged
+			}
+		}
+	}
 	records, types := decode.Records(part.Name, types, blocks)
 	name := part.Name // so that Check does not keep the part's rows alive
 	records.Check = func(_ string, read []ipcfile.Column) error { return checkFaults(name, types, read, opts.Warn) }

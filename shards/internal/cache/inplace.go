@@ -22,7 +22,7 @@ func (d *dataset) openInPlace(ctx context.Context, account *cachedir.Account, op
 	if !isTokens || d.isRemote() {
 		return nil, nil
 	}
-	optionsNeedDecoding := opts.CopyFiles || opts.Retype.Any() || opts.Read.Checksums
+	optionsNeedDecoding := opts.CopyFiles || opts.ConvertsColumns() || opts.Read.Checksums
 	if optionsNeedDecoding || !d.filesMatchIndex(ctx) {
 		return nil, nil
 	}

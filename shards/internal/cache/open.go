@@ -55,6 +55,9 @@ func (o Options) ReadOptions(f *format.Format) mapped.Options {
 	return o.Read
 }
 
+// ConvertsColumns reports whether any column's values differ from those in the files, which rules out reading them in place.
+func (o Options) ConvertsColumns() bool { return o.Retype.Any() || len(o.Format.Hashes) > 0 }
+
 // MaxEagerBytes is the size of the largest dataset that Open decodes up front. Tests override it.
 var MaxEagerBytes = int64(256 << 20)
 
@@ -153,8 +156,9 @@ func (d *dataset) openTable(ctx context.Context, opts Options) (_ mapped.Reader,
 	}
 	opts.Read = opts.ReadOptions(d.format)
 	opts.Read.Order = format.ColumnOrder(keys)
+	opts.Read.Classes = retype.ClassNames(types, d.meta.Categories)
 	if opts.Read.Whole && d.format.ImageFolder {
-		opts.Read.ClassFolders = slices.ContainsFunc(types, func(c format.Column) bool { return len(c.Classes) > 0 })
+		opts.Read.ClassFolders = len(opts.Read.Classes) > 0
 	}
 	opts.Read.ClassFolderColumns = format.FolderImageColumns(types)
 	opts.Read.OneLength = format.EqualLengthColumns(types)

@@ -8,7 +8,6 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"github.com/shardfeed/shardfeed/internal/encoding/stabletext"
 	"github.com/shardfeed/shardfeed/internal/files/cachedir"
 	"github.com/shardfeed/shardfeed/internal/files/disk"
 	"github.com/shardfeed/shardfeed/internal/rows/runs"
@@ -174,13 +173,12 @@ func (s *scan) setChunks(ranges []partRange) {
 	s.ranges = ranges
 	s.counts = make([]*chunkCount, len(ranges))
 	s.meta.Chunks = nil
-	categories := scanlog.Key(stabletext.Sprintf("%q", s.meta.Categories))
 	for _, r := range ranges {
 		parts, key := s.parts[r.first:r.end], s.rangeKey(r)
 		p := newChunk(parts[0].Name, r)
 		p.First = parts[0].addr
 		p.Last = parts[len(parts)-1].addr
-		p.Key = scanlog.Key(key, categories)
+		p.Key = scanlog.Key(key, s.categoryKey())
 		for i := range parts {
 			p.Rows[0], p.Bytes = p.Rows[0]+parts[i].Rows, p.Bytes+parts[i].Bytes-parts[i].Skipped
 			p.Input += inputBytes(parts[i].Part)

@@ -7,6 +7,7 @@ import (
 
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 	"github.com/shardfeed/shardfeed/shards/internal/index"
+	"github.com/shardfeed/shardfeed/shards/internal/retype"
 	"github.com/shardfeed/shardfeed/shards/internal/scanlog"
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
@@ -56,6 +57,10 @@ func ScanForIndex(ctx context.Context, path string, f *format.Format, files []so
 		return found, nil
 	}
 	v := index.View{Columns: format.ToStored(s.types), Plan: a.plan, Shards: s.meta.Shards}
+	names := retype.ClassNames(s.types, s.meta.Categories)
+	for i, c := range v.Columns {
+		v.Columns[i].Classes = names[c.Name]
+	}
 	v.Parts.Rows, v.Parts.Bytes = s.partSizes()
 	for i := range s.parts {
 		v.Parts.Groups = append(v.Parts.Groups, s.parts[i].addr.Group)

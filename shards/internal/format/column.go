@@ -27,6 +27,11 @@ type Column struct {
 	// NullValues marks the null items within lists, which are stored as zeros. It is nil if there are none.
 	NullValues []bool
 
+	// If Dictionary is set, row i has the value with the index Indices[i] in it, and Data is empty. Only [Column.Codes]
+	// reads such a column, so a format may return one only if [Set.IsCoded] allows it.
+	Dictionary *Dictionary
+	Indices    []int32
+
 	Encodings traits.Encodings // which values had a different type in the file, such as decimal
 	Keys      []Key            // the JSON keys of the whole block or table; see KeysOf
 
@@ -39,7 +44,7 @@ type Column struct {
 	// then hold plain numbers in other files, and in indexes written by earlier releases.
 	LooseUnit bool
 	// Blank indicates that the column has the kind ipcfile.Bytes only because all its values are empty. The same column
-	// may then hold images or text in other files.
+	// may then hold images or text in other files. In a hashed column, it indicates that all rows are null.
 	Blank bool
 	// Unsure is set in Part.Columns if reading the rows may show that the column needs a different type.
 	Unsure bool
@@ -140,6 +145,9 @@ func (c Column) WithoutLooseUnit() Column {
 // variable-length lists, or JSON for lists of different types. It fails if the types are incompatible.
 func Merge(a, b Column) (Column, error) {
 	bothTyped := a.Kind != "" && b.Kind != ""
+	if a.Encodings.HashConflicts(b.Encodings) {
+		return a, fmt.Errorf("column %q has the types %s and %s; write all files with the same type", a.Name, a.Encodings.Hash(), b.Encodings.Hash())
+	}
 	if bothTyped && !a.hasOnlyEmptyLists() && !b.hasOnlyEmptyLists() {
 		a.Encodings = a.Encodings.Merge(b.Encodings)
 	}
@@ -149,8 +157,10 @@ func Merge(a, b Column) (Column, error) {
 	switch {
 	case a.Kind == "":
 		return b.Empty(), nil
-	case b.Kind == "":
+	case b.Kind == "" || b.isUntypedCodes():
 		return a.Empty(), nil
+	case a.isUntypedCodes():
+		return b.Empty(), nil
 	case a.Kind == b.Kind && b.Refs(): // a has no rows yet, so it still has the type used in batches
 		return b.Empty(), nil
 	case a.hasOnlyEmptyLists() && (b.hasOnlyEmptyLists() || b.IsList()):
@@ -278,6 +288,8 @@ func promoteTypes(a, b batch.Type) batch.Type {
 func (c Column) As(target Column) Column {
 	if c.HasNullLists() && (target.Kind == ipcfile.JSON || target.Kind == ipcfile.Value) {
 		c = c.nullLists.json
+	} else if c.isUntypedCodes() {
+		c = Nulls(c.Name, c.Rows)
 	}
 	if c.Kind == "" {
 		c.Field.Type = target.Field.Type

@@ -176,9 +176,10 @@ func (f *Format) RowFiles(files []source.File) []source.File {
 	return rows
 }
 
-// Parts calls f.Open, and fills in the default fields of the resulting parts. Errors from opening or reading the
-// parts are classified as unreadable-file errors.
+// Parts calls f.Open, fills in the default fields of the resulting parts, and applies Options.Hashes. Errors from opening
+// or reading the parts are classified as unreadable-file errors.
 func (f *Format) Parts(ctx context.Context, set *Set) ([]Part, error) {
+	set.encodesColumns = true
 	parts, err := f.Open(source.WithPeeking(ctx), set)
 	if err != nil {
 		return nil, markUnreadable(err)
@@ -187,7 +188,7 @@ func (f *Format) Parts(ctx context.Context, set *Set) ([]Part, error) {
 		setPartDefaults(parts, set.Files)
 	}
 	for i, p := range parts {
-		parts[i] = p.wrapReadErrors()
+		parts[i] = set.Hashes.Part(p.wrapReadErrors())
 	}
 	return parts, nil
 }

@@ -103,7 +103,7 @@ func (s *Set) addPartitions(parts [][]Part) {
 			switch {
 			case p.value == hiveNull:
 				constants = append(constants, Nulls(p.column, 1))
-			case texts[p.column]:
+			case texts[p.column] || s.Hashes[p.column] > 0: // a value such as 007 is hashed as it is written
 				constants = append(constants, Column{Column: batch.Ragged(p.column, [][]uint8{[]byte(p.value)}), Kind: ipcfile.Text, Note: p.note()})
 			default:
 				constants = append(constants, Column{Column: batch.Values(p.column, []int64{number}), Kind: ipcfile.Number})

@@ -41,6 +41,8 @@ type Options struct {
 	Marker string `json:"marker,omitempty"`
 	// Types specifies the types of CSV columns, by column name.
 	Types map[string]string `json:"types,omitempty"`
+	// Hashes lists the columns of type hash:N, which Types omits. [Format.Parts] hashes them.
+	Hashes Hashes `json:"hashes,omitempty"`
 	// CSV holds settings for CSV files, named after the arguments of pandas.read_csv.
 	CSV map[string]string `json:"csv,omitempty"`
 	// Field selects the member of a JSON file that holds the rows, and Orient specifies their layout.

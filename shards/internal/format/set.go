@@ -25,6 +25,22 @@ type Set struct {
 	Learned *Shared
 
 	partsPerFile []int // set by Concat
+	// encodesColumns is set by Format.Parts. It is false if another format reads the rows, as it does for metadata files.
+	encodesColumns bool
+}
+
+// HashCodes returns N if the caller hashes the column with the type hash:N, and 0 otherwise. A format may then return the
+// codes itself, with [HashedEncodings].
+func (s *Set) HashCodes(column string) int64 {
+	if !s.encodesColumns {
+		return 0
+	}
+	return s.Hashes[column]
+}
+
+// IsCoded reports whether the caller passes the column to [Column.Codes].
+func (s *Set) IsCoded(column string) bool {
+	return s.encodesColumns && (s.Hashes[column] > 0 || slices.Contains(s.Mode.Categories, column))
 }
 
 // Mode holds settings that affect the decoded rows, but that, unlike Options, are not stored in indexes.
@@ -32,6 +48,9 @@ type Mode struct {
 	// Whole selects the columns that are not flattened. In Arrow and Parquet files, they get the kind ipcfile.Value.
 	// JSON objects are kept as JSON text.
 	Whole ipcfile.Whole
+
+	// Categories lists the columns that the caller converts to category codes. See Set.IsCoded.
+	Categories []string
 
 	// Nested, if not nil, is set to true when a JSON object or null is read, because Whole may affect the columns of
 	// those values.

@@ -13,13 +13,15 @@ import (
 	flatbuffers "github.com/google/flatbuffers/go"
 
 	"github.com/shardfeed/shardfeed/internal/encoding/stablejson"
+	"github.com/shardfeed/shardfeed/shards/internal/classfile"
 )
 
 // features holds the JSON column descriptions that the Hugging Face datasets library stores in Arrow schema metadata.
 type features struct {
 	text    []byte // the raw JSON; may point into the memory-mapped file
 	parsed  *parsedFeatures
-	columns map[string]Column // columns by name; built on the first call to Hints
+	columns map[string]Column  // columns by name; built on the first call to Hints
+	classes map[string]feature // the features of the class file, by digest; see File.LoadClasses
 }
 
 // parsedFeatures caches parsed Hugging Face feature metadata, so that each JSON object is parsed only once regardless
@@ -45,6 +47,8 @@ type feature struct {
 	Shape []int    `json:"shape,omitempty"` // tensor shape; a null dimension is decoded as 0
 	// Decode is false if images should be delivered as encoded bytes.
 	Decode *bool `json:"decode,omitempty"`
+	// ClassDigest identifies the line of the class file that this feature stands for.
+	ClassDigest string `json:"shardfeed_classes,omitempty"`
 
 	text json.RawMessage // the complete JSON object
 }
@@ -64,8 +68,8 @@ func (f feature) kind() Kind {
 }
 
 // huggingFaceMetadata returns the schema metadata that lets Hugging Face datasets recognize the image and class label
-// columns in opts.
-func huggingFaceMetadata(opts Options) (arrow.Metadata, error) {
+// columns in opts, and the class file that it refers to, if any.
+func huggingFaceMetadata(opts Options) (_ arrow.Metadata, classFile []byte, err error) {
 	features := map[string]feature{}
 	for name, kind := range opts.Kinds {
 		if kind == Image {
@@ -77,20 +81,31 @@ func huggingFaceMetadata(opts Options) (arrow.Metadata, error) {
 			features[name] = feature{Type: "ClassLabel", Names: classes}
 		}
 	}
-	pairs, err := EncodeFeatures(features)
-	return arrow.MetadataFrom(pairs), err
+	pairs, classFile, err := EncodeFeatures(features)
+	if classFile != nil && opts.Volatile { // the cache stores the names once for all its files
+		opts.Classes = nil
+		return huggingFaceMetadata(opts)
+	}
+	return arrow.MetadataFrom(pairs), classFile, err
 }
 
-// EncodeFeatures encodes Hugging Face features, keyed by column name, as Arrow schema metadata.
-func EncodeFeatures[Feature any](features map[string]Feature) (map[string]string, error) {
+// EncodeFeatures encodes Hugging Face features, keyed by column name, as Arrow schema metadata. If the class names are
+// too large for that, it returns them as a class file, which must be stored next to the shards.
+func EncodeFeatures[Feature any](features map[string]Feature) (pairs map[string]string, classFile []byte, err error) {
 	if len(features) == 0 {
-		return nil, nil
+		return nil, nil, nil
 	}
 	text, err := stablejson.Marshal(map[string]any{"info": map[string]any{"features": features}})
 	if len(text) > maxFeatureBytes {
-		return nil, fmt.Errorf("shards: class name metadata has %d bytes, which exceeds the limit of %d", len(text), maxFeatureBytes)
+		text, classFile, err = extractClasses(text)
 	}
-	return map[string]string{"huggingface": string(text)}, err
+	if len(text) > maxFeatureBytes {
+		return nil, nil, fmt.Errorf("shards: the column metadata has %d bytes, which exceeds the limit of %d", len(text), maxFeatureBytes)
+	} else if len(classFile) > classfile.MaxSize {
+		return nil, nil, fmt.Errorf("shards: the class names have %d bytes, which exceeds the limit of %d; "+
+			"use the type hash:N for the columns with the most names", len(classFile), classfile.MaxSize)
+	}
+	return map[string]string{"huggingface": string(text)}, classFile, err
 }
 
 // Extension and ExtensionData are the field metadata keys for the name and the parameters of an Arrow extension type.
@@ -101,7 +116,7 @@ const (
 	JSONType      = "arrow.json"
 )
 
-// maxFeatureBytes is the size limit for Hugging Face metadata. It is large enough for 100,000 class names.
+// maxFeatureBytes is the size limit for the Hugging Face metadata in a schema.
 const maxFeatureBytes = 4 << 20
 
 // find returns the Hugging Face feature for the named column, or the zero feature if the metadata does not describe
@@ -141,6 +156,9 @@ func (f *features) find(column string) (found feature, err error) {
 			err := json.Unmarshal(at, &found)
 			if err != nil {
 				err = fmt.Errorf("invalid Hugging Face metadata for column %q: %w", column, err)
+			}
+			if classLabel, ok := f.classes[found.ClassDigest]; ok {
+				return classLabel, err
 			}
 			return found, err
 		}

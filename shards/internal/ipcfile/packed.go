@@ -118,11 +118,27 @@ func packedRowsField(size int) arrow.Field {
 }
 
 // packRows interleaves the small columns row by row, as specified by w.packing, and returns them as a single column.
-// The result is valid until the next call.
-func (w *Writer) packRows(columns []batch.Column) batch.Column {
+// The result is valid until the next call. Nulls are stored as zeros, which readers rely on.
+func (w *Writer) packRows(columns []batch.Column, null []Null) batch.Column {
 	rows := columns[0].Rows
 	w.packBuffer = slices.Grow(w.packBuffer[:0], rows*w.packing.Size)[:rows*w.packing.Size]
 	w.packing.Pack(w.packBuffer, columns)
+	for i, masks := range null {
+		at, rowBytes, valueBytes := w.packing.Offset(i), columns[i].RowBytes(), columns[i].Type.Size()
+		if at < 0 {
+			continue
+		}
+		for row, isNull := range masks.Rows {
+			if isNull {
+				clear(w.packBuffer[row*w.packing.Size+at:][:rowBytes])
+			}
+		}
+		for k, isNull := range masks.Values {
+			if offset := k * valueBytes; isNull {
+				clear(w.packBuffer[offset/rowBytes*w.packing.Size+at+offset%rowBytes:][:valueBytes])
+			}
+		}
+	}
 	return batch.Column{Rows: rows, Data: w.packBuffer}
 }
 

@@ -91,6 +91,8 @@ type Options struct {
 // Typed specifies an explicit Arrow schema, for writing types that batches cannot represent.
 type Typed struct {
 	Schema *arrow.Schema
+	// ClassFile is the class file that Schema refers to, or nil.
+	ClassFile []byte
 	// Data converts rows to an Arrow array for the column with the given index. It returns nil if rows already has
 	// the array's memory layout.
 	Data func(column int, rows batch.Column) (arrow.ArrayData, error)
@@ -227,7 +229,7 @@ func (w *Writer) setSchema(fields []batch.Field, opts Options) error {
 	if w.packing.Size > 0 {
 		columns = append(columns, packedRowsField(w.packing.Size))
 	}
-	metadata, err := huggingFaceMetadata(opts)
+	metadata, _, err := huggingFaceMetadata(opts)
 	metadata = withPaths(withIndex(metadata, opts.Index), opts.Paths)
 	w.schema = arrow.NewSchema(columns, &metadata)
 	return err
@@ -243,7 +245,7 @@ type Null struct {
 // does not retain the columns' memory.
 func (w *Writer) Write(columns []batch.Column, null []Null) error {
 	if w.packing.Size > 0 {
-		columns = append(slices.Clip(columns), w.packRows(columns))
+		columns = append(slices.Clip(columns), w.packRows(columns, null))
 	}
 	arrays := make([]arrow.Array, len(columns))
 	for i, c := range columns {

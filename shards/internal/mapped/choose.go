@@ -1,13 +1,18 @@
 package mapped
 
 import (
+	"bytes"
+	"context"
 	"fmt"
 	"maps"
 	"slices"
 
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/base/fault"
+	"github.com/shardfeed/shardfeed/shards/internal/hashcode"
 	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
 	"github.com/shardfeed/shardfeed/shards/internal/schema"
+	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
 // ErrMixedTypes indicates that shards disagree about a column's logical type: only a subset of them needs an encoder
@@ -106,7 +111,10 @@ func (t *Table) matchFirstFile(file *ipcfile.File, columns []ipcfile.Column) ([]
 	}
 	for i := range columns {
 		propagateTimeUnit(&t.columns[i], &columns[i])
-		if first := &t.columns[i]; !maps.Equal(first.Encodings, columns[i].Encodings) {
+		if first, c := &t.columns[i], &columns[i]; first.Encodings.HashConflicts(c.Encodings) {
+			return nil, file.WrapError(fmt.Errorf("column %q has the type %s, but %s in %s; write all files with the same type",
+				c.Field.Name, c.Encodings.Hash(), first.Encodings.Hash(), t.shards[0].Name))
+		} else if !maps.Equal(first.Encodings, columns[i].Encodings) {
 			first.Encodings = first.Encodings.Merge(columns[i].Encodings)
 		}
 		if first, c := t.columns[i], columns[i]; c.Unit != first.Unit && c.HasRecordedUnit && first.HasRecordedUnit {
@@ -129,7 +137,7 @@ func (t *Table) matchFirstFile(file *ipcfile.File, columns []ipcfile.Column) ([]
 // setColumns initializes the table's schema and copy plan from the columns of its first file. names lists the batch
 // columns, and members[i] holds the indexes in columns that make up batch column i.
 func (t *Table) setColumns(file *ipcfile.File, columns []ipcfile.Column, names []string, matrices map[string][]string, members [][]int) (err error) {
-	if t.columnInfo, err = describeColumns(file, columns); err != nil {
+	if t.columnInfo, err = t.describeColumns(file, columns); err != nil {
 		return err
 	}
 	t.columnInfo = t.columnInfo[:len(names)]
@@ -137,6 +145,9 @@ func (t *Table) setColumns(file *ipcfile.File, columns []ipcfile.Column, names [
 		if matrices[name] != nil {
 			field, err := schema.Matrix(name, fieldsOf(columns), members[i])
 			if err != nil {
+				return err
+			}
+			if err := t.checkCodesAreExact(field, elementsAt(columns, members[i])); err != nil {
 				return err
 			}
 			hasBool := slices.ContainsFunc(members[i], func(member int) bool { return columns[member].Kind == ipcfile.Bool })
@@ -154,6 +165,20 @@ func (t *Table) setColumns(file *ipcfile.File, columns []ipcfile.Column, names [
 	return nil
 }
 
+// checkCodesAreExact returns an error if matrix would round the hash codes of one of its members.
+func (t *Table) checkCodesAreExact(matrix batch.Field, members []ipcfile.Column) error {
+	const largestExact = 1 << 24
+	for _, c := range members {
+		recorded, _ := hashcode.ParseType(c.Encodings.Hash()) // an invalid record tells nothing
+		if n := max(recorded, t.opts.Hashes[c.Field.Name]); matrix.Type == batch.Float32 && n > largestExact+1 {
+			return fault.Optionf("shards: Options.Matrices: matrix %q is float32 because its columns differ in type, which would "+
+				"round the hash codes of column %q; put the hashed columns in a matrix of their own, and fill them with integers",
+				matrix.Name, c.Field.Name)
+		}
+	}
+	return nil
+}
+
 // appendPackedRows appends the storage column that holds the interleaved values of the packed columns. It returns
 // columns unchanged if none is packed.
 func appendPackedRows(columns []ipcfile.Column) []ipcfile.Column {
@@ -165,11 +190,12 @@ func appendPackedRows(columns []ipcfile.Column) []ipcfile.Column {
 	return columns
 }
 
-// packedColumnsWithNulls returns the indexes of the packed columns that contain nulls. values holds each column's
+// packedColumnsToFill returns the indexes of the packed columns whose nulls must be replaced. Only shardfeed packs
+// columns, and it stores nulls as zeros, so the usual fill value of 0 needs no work. values holds each column's
 // data for one record batch.
-func packedColumnsWithNulls(columns []ipcfile.Column, values []ipcfile.Values) (nulls []int) {
+func packedColumnsToFill(columns []ipcfile.Column, values []ipcfile.Values) (nulls []int) {
 	for i, c := range columns {
-		if rows, _ := c.Packed(); rows != nil && values[i].Nulls > 0 {
+		if rows, _ := c.Packed(); rows != nil && values[i].Nulls > 0 && len(bytes.Trim(c.Fill, "\x00")) > 0 {
 			nulls = append(nulls, i)
 		}
 	}
@@ -192,13 +218,21 @@ func fieldsOf(columns []ipcfile.Column) []batch.Field {
 	return fields
 }
 
-// describeColumns converts columns to schema.Column values, adding the class names from the file's metadata.
-func describeColumns(file *ipcfile.File, columns []ipcfile.Column) ([]schema.Column, error) {
+// describeColumns converts columns to schema.Column values, adding the class names.
+func (t *Table) describeColumns(file *ipcfile.File, columns []ipcfile.Column) ([]schema.Column, error) {
+	if t.opts.Classes == nil {
+		if err := file.LoadClasses(t.requests.NewContext(context.Background()), source.File{Name: file.Name}); err != nil {
+			return nil, file.WrapError(err)
+		}
+	}
 	all := make([]schema.Column, len(columns))
 	for i, c := range columns {
 		classes, err := file.Classes(c.Field.Name)
 		if err != nil {
 			return nil, err
+		}
+		if classes == nil {
+			classes = t.opts.Classes[c.Field.Name]
 		}
 		all[i] = schema.Column{Field: c.Field, Kind: string(c.Kind), Classes: classes}
 	}

@@ -186,7 +186,10 @@ func (r *batchReader) convertRows(s *scratch, src *sourceRows) {
 		}
 		for _, k := range a.record.nullColumns {
 			at, size := g.offsets[k], r.columns[k].Field.RowBytes()
-			a.record.values[k].ReplaceNulls(row[at:at+size], a.row, size)
+			// A null is stored as zeros, so most numbers need no look at the bitmap.
+			if isScalar := len(r.columns[k].Field.Shape) == 0; !isScalar || row[at] == 0 {
+				a.record.values[k].ReplaceNulls(row[at:at+size], a.row, size)
+			}
 		}
 	}
 }

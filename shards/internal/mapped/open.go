@@ -31,7 +31,8 @@ type Options struct {
 	Checksums          bool
 	Alloc              batch.Allocator
 	Types              map[string]string       // the requested type of each column
-	Categories         []string                // columns that were converted to category codes
+	Coded              []string                // columns that were converted to category or hash codes
+	Classes            map[string][]string     // the class names of the columns whose files lack them
 	Warn               func(messages []string) // may be nil
 	// InSparse indicates that the table is a subtable of a Sparse table. It then maps all of its shards, because its
 	// owner enforces the mapping limit.
@@ -298,7 +299,7 @@ func (t *Table) addRecords(s *shard, columns []ipcfile.Column) error {
 			}
 		}
 		if rows > 0 {
-			r := record{first: t.rows, end: t.rows + rows, fileID: fileID, recordData: &recordData{file, k, values, packedColumnsWithNulls(columns, values)}}
+			r := record{first: t.rows, end: t.rows + rows, fileID: fileID, recordData: &recordData{file, k, values, packedColumnsToFill(columns, values)}}
 			r.needsConversion = len(r.nullColumns) > 0
 			for _, p := range t.gather.segments {
 				if p.isPacked {

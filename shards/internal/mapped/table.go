@@ -88,7 +88,7 @@ type recordData struct {
 	file        *ipcfile.File
 	batch       int              // index of the record batch in the file
 	values      []ipcfile.Values // the data for each entry of Table.columns
-	nullColumns []int            // indexes of the packed columns that contain nulls
+	nullColumns []int            // indexes of the packed columns whose nulls must be replaced
 }
 
 // buildRowLookup builds t.buckets, the lookup table that findRecord uses to map a row to its record batch.

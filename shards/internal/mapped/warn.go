@@ -29,9 +29,9 @@ func (t *Table) collectWarnings(file *ipcfile.File) (warnings []string) {
 		}
 	}
 	for _, name := range slices.Sorted(maps.Keys(t.opts.Types)) {
-		if actual, isRead := types[name]; isRead && actual != t.opts.Types[name] {
+		if actual, isRead := types[name]; isRead && actual != t.opts.Types[name] && t.opts.Hashes[name] == 0 {
 			warnings = append(warnings, fmt.Sprintf(traits.IgnoredTypeWarning+" of type %s: "+
-				"formats other than CSV only support conversion to category", name, actual))
+				"formats other than CSV only support conversion to category and hash:N", name, actual))
 		} else if !isRead && !file.Has(name) {
 			warnings = append(warnings, fmt.Sprintf("Options.Types has no effect: there is no column %q", name))
 		}

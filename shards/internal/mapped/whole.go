@@ -19,7 +19,7 @@ func (o Options) WholeColumns() (w ipcfile.Whole) {
 	if !o.Whole {
 		return w
 	}
-	w.Flat = slices.Clone(o.Categories)
+	w.Flat = slices.Clone(o.Coded)
 	for _, name := range o.Columns {
 		if strings.Contains(name, ".") { // names without a dot do not affect the cached data
 			w.Named = append(w.Named, name)

@@ -15,6 +15,7 @@ import (
 	"github.com/shardfeed/shardfeed/internal/files/slashpath"
 	"github.com/shardfeed/shardfeed/internal/rows/traits"
 	"github.com/shardfeed/shardfeed/internal/value"
+	"github.com/shardfeed/shardfeed/shards/internal/classfile"
 	"github.com/shardfeed/shardfeed/shards/internal/histogram"
 	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
 	"github.com/shardfeed/shardfeed/shards/internal/manifest"
@@ -64,6 +65,7 @@ type Writer struct {
 	shardLimit, recordLimit size
 
 	formats map[string]traits.Format // source file format by column name; see RecordFormats
+	hashes  map[string]string        // hash type by column name; see RecordFormats
 }
 
 type size struct{ rows, bytes int }
@@ -453,10 +455,19 @@ func (w *Writer) exportShard(i int) error {
 		return err
 	}
 	index := w.buildManifest(w.index.Schema, w.index.Shards[i:])
-	if err := errors.Join(index.Write(dir, false), histogram.Write(dir, w.lengths.finished[i:])); err != nil {
+	if err := errors.Join(index.Write(dir, false), histogram.Write(dir, w.lengths.finished[i:]), w.writeClassFile(dir)); err != nil {
 		return err
 	}
 	return w.Config.OnShard(dir)
+}
+
+// writeClassFile stores the class names in dir if they don't fit in the shards.
+func (w *Writer) writeClassFile(dir string) error {
+	content, err := w.fileOptions().ClassFile()
+	if err != nil {
+		return err
+	}
+	return classfile.Write(dir, content)
 }
 
 // Close completes the table, and renames the directory to its final name.
@@ -477,7 +488,7 @@ func (w *Writer) Close() error {
 		return w.err
 	}
 	w.index = w.buildManifest(elementsAt(w.index.Schema, w.storedColumns()), w.index.Shards)
-	err := errors.Join(w.index.Write(w.temp.Name, !w.Config.Volatile), histogram.Write(w.temp.Name, w.lengths.finished))
+	err := errors.Join(w.index.Write(w.temp.Name, !w.Config.Volatile), histogram.Write(w.temp.Name, w.lengths.finished), w.writeClassFile(w.temp.Name))
 	if err == nil && w.Config.Finish != nil {
 		err = w.Config.Finish(w.temp.Name, w.index.Shards)
 	}

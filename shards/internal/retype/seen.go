@@ -2,66 +2,141 @@ package retype
 
 import (
 	"cmp"
-	"strings"
+	"maps"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"unicode/utf8"
 
 	"github.com/shardfeed/shardfeed/internal/base/fault"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 )
 
 const (
-	maxCategories = 200_000 // maximum number of categories per column
-	maxLogged     = 1000    // maximum number of category names in one scan log record
+	maxCategories = 200_000  // maximum number of categories per column
+	maxNameBytes  = 64 << 20 // maximum total size of the names of all columns
+	maxLogged     = 1000     // maximum number of category names in one scan log record
 )
 
-// Seen collects the categories found in one part of a dataset. The maps are keyed by column name.
+// Seen describes the categorical columns of one part of a dataset. The maps are keyed by column name.
 type Seen struct {
-	Names   map[string]map[string]bool
-	Classes map[string][]string // class names stored in the file
+	Names   map[string]map[string]bool // incomplete unless WorthLogging is true
+	Classes map[string][]string        // class names stored in the file
+	Lists   map[string]bool            // whether the column contains lists
+
+	numNames int
 }
 
-// WorthLogging reports whether s is suitable for the scan log: it has at most maxLogged names, and all are valid
-// UTF-8, as JSON requires.
-func (s Seen) WorthLogging() bool {
-	n := 0
-	for _, names := range s.Names {
-		for name := range names {
-			n++
-			if n > maxLogged || strings.ToValidUTF8(name, "") != name {
-				return false
-			}
-		}
+// NewSeen returns the description of a part without rows.
+func NewSeen() *Seen {
+	return &Seen{Names: map[string]map[string]bool{}, Classes: map[string][]string{}, Lists: map[string]bool{}}
+}
+
+// WorthLogging reports whether s has few enough names for the scan log.
+func (s *Seen) WorthLogging() bool { return s.numNames <= maxLogged }
+
+// A Collector gathers the category names of a dataset. It is safe for concurrent use.
+type Collector struct {
+	missing   map[string]string
+	columns   map[string]*nameSet
+	nameBytes atomic.Int64
+}
+
+type nameSet struct {
+	sync.RWMutex
+	names map[string]struct{}
+}
+
+// NewCollector returns a Collector for the columns in r.Categories.
+func NewCollector(r Options) *Collector {
+	all := &Collector{missing: r.Missing, columns: map[string]*nameSet{}}
+	for column := range r.Categories {
+		all.columns[column] = &nameSet{names: map[string]struct{}{}}
 	}
-	return true
+	return all
 }
 
-// Add records the categories that occur in columns. It ignores columns that are not listed in r.Categories.
-func (s Seen) Add(r Options, columns []format.Column) error {
+// AddBlock adds the categories that occur in a block of rows, and updates the description of its part.
+func (all *Collector) AddBlock(part *Seen, columns []format.Column) error {
 	for _, c := range columns {
-		if _, ok := r.Categories[c.Name]; !ok {
+		set := all.columns[c.Name]
+		if set == nil {
 			continue
 		}
-		names, null, err := r.categoryNames(c)
-		s.Classes[c.Name] = c.Classes
-		if s.Names[c.Name] == nil {
-			s.Names[c.Name] = map[string]bool{}
+		if part.Names[c.Name] == nil {
+			part.Names[c.Name] = map[string]bool{}
 		}
-		for i, name := range names {
-			if !null[i] {
-				s.Names[c.Name][name] = true
+		part.Classes[c.Name] = c.Classes
+		part.Lists[c.Name] = part.Lists[c.Name] || c.HasJSONLists()
+		var unknown []string
+		inPart := part.Names[c.Name]
+		note := func(name []byte) (int64, error) {
+			if part.WorthLogging() && !inPart[string(name)] {
+				inPart[string(name)] = true
+				part.numNames++
 			}
+			if _, ok := set.names[string(name)]; !ok {
+				unknown = append(unknown, string(name))
+			}
+			return 0, nil
 		}
-		if err = cmp.Or(CheckCount(c.Name, s.Names[c.Name]), err); err != nil {
+		set.RLock()
+		codes, err := c.Codes(note)
+		if missing, ok := all.missing[c.Name]; ok && slices.Contains(codes.Null, true) {
+			_, _ = note([]byte(missing)) // cannot fail
+		}
+		set.RUnlock()
+		if err := cmp.Or(err, all.add(c.Name, unknown)); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// CheckCount returns an error if a column has too many categories.
-func CheckCount(column string, names map[string]bool) error {
-	if len(names) > maxCategories {
-		return fault.Optionf("column %q has more than %d categories; choose a type other than category for it in Options.Types",
-			column, maxCategories)
+// AddLogged adds the names of a part that was read earlier.
+func (all *Collector) AddLogged(part *Seen) error {
+	for column, names := range part.Names {
+		if err := all.add(column, slices.Collect(maps.Keys(names))); err != nil {
+			return err
+		}
 	}
 	return nil
+}
+
+// add adds names to a column, and returns an error if one is invalid or a limit is exceeded.
+func (all *Collector) add(column string, names []string) error {
+	set := all.columns[column]
+	if set == nil || len(names) == 0 {
+		return nil
+	}
+	set.Lock()
+	defer set.Unlock()
+	const advice = "give it the type hash:N in Options.Types instead, such as hash:1000000"
+	for _, name := range names {
+		if _, ok := set.names[name]; ok {
+			continue
+		}
+		switch {
+		case !utf8.ValidString(name):
+			return fault.Optionf("cannot convert column %q to a category: a category name is not valid UTF-8; %s", column, advice)
+		case len(set.names) == maxCategories:
+			return fault.Optionf("column %q has more than %d categories; %s", column, maxCategories, advice)
+		case all.nameBytes.Add(int64(len(name))) > maxNameBytes:
+			return fault.Optionf("with column %q, the names of all categories exceed %d MiB; %s", column, maxNameBytes>>20, advice)
+		}
+		set.names[name] = struct{}{}
+	}
+	return nil
+}
+
+// Undeclared returns the sorted names of a column that are not in declared. Call it once for each column, after all
+// names have been added.
+func (all *Collector) Undeclared(column string, declared []string) []string {
+	found := all.columns[column].names
+	for _, name := range declared {
+		delete(found, name)
+	}
+	names := slices.Collect(maps.Keys(found))
+	format.SortCategories(names)
+	return names
 }

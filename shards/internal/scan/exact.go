@@ -6,6 +6,7 @@ import (
 	"github.com/shardfeed/shardfeed/internal/base/fault"
 	"github.com/shardfeed/shardfeed/shards/internal/decode"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
+	"github.com/shardfeed/shardfeed/shards/internal/retype"
 )
 
 // Known is a serializable form of the schema that a stream inferred from its first rows. It lets another
@@ -36,6 +37,7 @@ func (s *Stream) restoreSchema(saved *Known) {
 	h.types = format.FromStored(saved.Types)
 	h.required = make([]bool, len(h.types))
 	h.allNames = saved.All
+	h.readOptions.Classes = retype.ClassNames(h.types, s.retyper.Categories)
 	h.readOptions.Warn = nil // the original stream has already emitted these warnings
 	for i, c := range h.types {
 		h.indexByName[c.Name] = i

@@ -212,9 +212,10 @@ func (s *Stream) buildSchema(sample *schemaSample, u *Unit) (*streamSchema, erro
 		h.indexByName[c.Name] = len(h.types)
 		h.types = append(h.types, c.Empty())
 		h.required = append(h.required, s.Index == nil && !s.Exact && sample.nonNullRows[c.Name] == sample.rows && !s.isOptional(c.Name))
-		if h.whole && s.Format.ImageFolder && len(c.Classes) > 0 {
-			h.readOptions.ClassFolders = true
-		}
+	}
+	h.readOptions.Classes = retype.ClassNames(h.types, s.retyper.Categories)
+	if h.whole && s.Format.ImageFolder && len(h.readOptions.Classes) > 0 {
+		h.readOptions.ClassFolders = true
 	}
 	h.readOptions.ClassFolderColumns = format.FolderImageColumns(h.types)
 	h.readOptions.OneLength = format.EqualLengthColumns(h.types)
@@ -266,7 +267,7 @@ func (s *Stream) checkDeclaredTypes() error {
 		name := s.Declared[column]
 		if _, ok := declarableTypes[name]; !ok && name != "category" {
 			return fault.Optionf("shards: Options.Types: column %q has unknown type %q; "+
-				"use bool, int64, uint64, float64, string, category, or json for JSON objects and lists", column, name)
+				"use bool, int64, uint64, float64, string, category, hash:N, or json for JSON objects and lists", column, name)
 		}
 	}
 	return nil

@@ -10,6 +10,7 @@ import (
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/base/fault"
 	"github.com/shardfeed/shardfeed/internal/value"
+	"github.com/shardfeed/shardfeed/shards/internal/hashcode"
 )
 
 // Wildcard is the key in Fill and FillText that applies to all columns without an entry.
@@ -32,7 +33,8 @@ func (o Selection) NullFill(c Column) (f NullFill, err error) {
 	v, hasNumber := o.Fill[c.Name]
 	text, hasText := o.FillText[c.Name]
 	named := hasNumber || hasText
-	if hasText && !isText {
+	hashCodes := o.Hashes[c.Name]
+	if hasText && !isText && hashCodes == 0 {
 		return f, fault.Optionf("shards: the fill value is a string for non-text column %q; "+
 			"use a number such as 0 instead", c.Name)
 	}
@@ -41,6 +43,8 @@ func (o Selection) NullFill(c Column) (f NullFill, err error) {
 		text, hasText = o.FillText[Wildcard]
 	}
 	switch {
+	case hasText && hashCodes > 0:
+		return NullFill{Value: batch.Values("", []int64{hashcode.Of([]byte(text), hashCodes)}).Data}, nil
 	case hasText && isText:
 		return NullFill{Value: []byte{0}, Text: text}, nil
 	case !hasNumber:

@@ -21,6 +21,7 @@ type Selection struct {
 	Matrices    map[string][]string
 	Fill, Pad   map[string]float64
 	FillText    map[string]string
+	Hashes      map[string]int64 // the N of each column of type hash:N
 	LooseFill   bool
 	MaxLength   int
 	LoosePad    bool
@@ -115,7 +116,7 @@ func Matrix(name string, columns []batch.Field, members []int) (batch.Field, err
 		c := columns[i]
 		if c.Ragged() {
 			return f, fault.Optionf("shards: Options.Matrices: matrix %q cannot include variable-length column %v; "+
-				"leave the column out of the matrix or, if it contains text, use Options.Types to read it as a category", name, c)
+				"leave the column out of the matrix or, if it contains text, use Options.Types to read it as a category or to hash it", name, c)
 		}
 		if c.Type != f.Type || c.Type >= batch.Float16 {
 			f.Type = batch.Float32

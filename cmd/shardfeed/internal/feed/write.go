@@ -72,7 +72,11 @@ func (s *server) loadDeclaredTypes(ctx context.Context) (err error) {
 		if c.Kind == "value" || c.Kind == "json" {
 			s.writes.declared[i].Facts |= coltype.Mixed
 		}
-		if table := s.rows.Table(); table != nil && slices.Contains(table.PandasIndex(), c.Name) {
+		table := s.rows.Table()
+		if table != nil {
+			s.writes.declared[i].Hash = table.Traits().Encodings[c.Name].Hash()
+		}
+		if table != nil && slices.Contains(table.PandasIndex(), c.Name) {
 			s.writes.declared[i].Facts |= coltype.Index
 		}
 	}

@@ -80,11 +80,15 @@ func open(ctx context.Context, in *format.File, set *format.Set) ([]format.Part,
 		return nil, in.Err(format.ExplainEOF(err))
 	}
 	hints, err := ipcfile.ReadSchema(m.schema, nil) // Arrow's reader doesn't check schemas
+	if err == nil {
+		err = hints.LoadClasses(ctx, in.File)
+	}
 	if err != nil {
 		return nil, in.Err(err)
 	}
 	n := File{
 		File:       in,
+		Set:        set,
 		Wanted:     set.Wanted,
 		Whole:      set.Mode.Whole,
 		ImageNames: set.ImageNames,

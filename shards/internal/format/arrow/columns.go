@@ -34,6 +34,9 @@ type flatColumn struct {
 
 	hasLargeIntegers bool // whether the values are integer decimals that float64 may round
 
+	isCoded   bool  // see format.Set.IsCoded
+	itemCodes int64 // if the rows are lists of text that are hashed, the number of codes; otherwise 0
+
 	shapeWarning string // the warning to issue if the rows are tensors whose shape is lost
 }
 
@@ -70,7 +73,8 @@ func (n *File) flatten(schema *arrow.Schema, hints *ipcfile.File) (columns []fla
 		if err != nil || m.Hidden {
 			return err
 		}
-		if m.AsJSON {
+		hashCodes := n.hashCodes(name)
+		if m.AsJSON && (hashCodes == 0 || !isTextList(field.Type)) {
 			keys, err := allKeys()
 			if k := keys[path[0]]; k != nil || err != nil {
 				keep(flatColumn{
@@ -113,6 +117,10 @@ func (n *File) flatten(schema *arrow.Schema, hints *ipcfile.File) (columns []fla
 			c.Unit = h.Duration
 			c.LooseUnit = true
 		}
+		if hashCodes > 0 {
+			c.prepareHashing(field.Type, hashCodes)
+		}
+		c.isCoded = n.Set != nil && n.Set.IsCoded(name)
 		keep(c)
 		return nil
 	}
@@ -237,15 +245,15 @@ func valueType(t arrow.DataType) (batch.Type, ipcfile.Kind) {
 }
 
 // readColumns converts a block of Arrow arrays to the columns that flats describes. Columns that are not wanted are
-// filled with nulls. jsonBuffers provides one reusable buffer per column, for rows that are converted to JSON.
-func readColumns(flats []flatColumn, arrays []arrow.Array, wanted format.Wanted, jsonBuffers []bytes.Buffer) (columns []format.Column, err error) {
+// filled with nulls. buffers has one element per column, and is reused for the blocks of a part.
+func readColumns(flats []flatColumn, arrays []arrow.Array, wanted format.Wanted, buffers []columnBuffers) (columns []format.Column, err error) {
 	columns = make([]format.Column, len(flats))
 	err = ipcfile.Guard(func() (err error) {
 		skip := format.NullColumnFactory(arrays[0].Len())
 		for i, f := range flats {
 			if !wanted.Has(f.Name) {
 				columns[i] = skip(f.Name)
-			} else if columns[i], err = f.read(arrays, &jsonBuffers[i]); err != nil {
+			} else if columns[i], err = f.readBlock(arrays, &buffers[i]); err != nil {
 				return err
 			} else if columns[i].Note == "" { // a warning about altered values takes precedence
 				columns[i].Note = f.shapeWarning
@@ -254,6 +262,20 @@ func readColumns(flats []flatColumn, arrays []arrow.Array, wanted format.Wanted,
 		return nil
 	})
 	return columns, err
+}
+
+// columnBuffers holds what the blocks of one column share.
+type columnBuffers struct {
+	json       bytes.Buffer // for rows that are converted to JSON
+	dictionary sharedDictionary
+}
+
+// readBlock is like read, but avoids expanding the dictionary of a column that becomes codes.
+func (f *flatColumn) readBlock(columns []arrow.Array, buffers *columnBuffers) (format.Column, error) {
+	if a, ok := columns[f.path[0]].(*arrays.Dictionary); ok && f.mayKeepDictionary() {
+		return f.readIndices(a, &buffers.dictionary)
+	}
+	return f.read(columns, &buffers.json)
 }
 
 // findArray follows f.path from the top-level arrays in columns. It returns the column's array and a null flag for
@@ -363,11 +385,7 @@ func (f *flatColumn) read(columns []arrow.Array, jsonBuffer *bytes.Buffer) (form
 			}
 		}
 	}
-	values, err := readValues(format.Column{
-		Column: batch.Column{Field: batch.Field{Name: c.Name, Type: c.Type}, Rows: items.Len()},
-		Kind:   c.Kind,
-		Unit:   c.Unit,
-	}, items, itemNull)
+	values, err := f.readItems(items, itemNull)
 	c.Data = values.Data
 	c.Null = null
 	c.Type = values.Type

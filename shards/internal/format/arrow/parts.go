@@ -1,7 +1,6 @@
 package arrow
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"slices"
@@ -27,6 +26,7 @@ type File struct {
 	// (values).
 	Cost           func(part int, chosen ipcfile.FieldMask) (input, values int64)
 	columns        []flatColumn
+	Set            *format.Set   // tells which columns become codes; may be nil
 	Wanted         format.Wanted // the columns to read
 	Whole          ipcfile.Whole // the columns that are not flattened
 	ImageNames     bool          // whether images keep their file names
@@ -68,14 +68,19 @@ func (n *File) Parts(ctx context.Context, schema *arrow.Schema, hints *ipcfile.F
 		p.Input, values = n.Cost(i, chosen)
 		p.Skipped = max(0, p.Bytes-max(fixed, values))
 		p.Read = func(ctx context.Context, write func([]format.Column) error) error {
-			jsonBuffers := jsonBufferPool.Get().(*[]bytes.Buffer)
-			defer jsonBufferPool.Put(jsonBuffers)
-			*jsonBuffers = format.ReuseOrMake(*jsonBuffers, len(n.columns))
+			buffers := bufferPool.Get().(*[]columnBuffers)
+			*buffers = format.ReuseOrMake(*buffers, len(n.columns))
+			defer func() {
+				for i := range *buffers {
+					(*buffers)[i].dictionary = sharedDictionary{}
+				}
+				bufferPool.Put(buffers)
+			}()
 			return n.Read(ctx, i, chosen, func(arrays []arrow.Array, row int) error {
 				if ctx.Err() != nil {
 					return context.Cause(ctx)
 				}
-				columns, err := readColumns(n.columns, arrays, n.Wanted, *jsonBuffers)
+				columns, err := readColumns(n.columns, arrays, n.Wanted, *buffers)
 				if err != nil {
 					return n.ErrInRow(err, row)
 				}
@@ -87,8 +92,8 @@ func (n *File) Parts(ctx context.Context, schema *arrow.Schema, hints *ipcfile.F
 	return parts, nil
 }
 
-// jsonBufferPool recycles the JSON buffers passed to readColumns.
-var jsonBufferPool = sync.Pool{New: func() any { return new([]bytes.Buffer) }}
+// bufferPool recycles the buffers passed to readColumns.
+var bufferPool = sync.Pool{New: func() any { return new([]columnBuffers) }}
 
 // selectFields returns the Arrow fields needed to read the columns that satisfy keep. It returns nil, which selects
 // every field, if all columns satisfy it.

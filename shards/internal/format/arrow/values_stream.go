@@ -55,7 +55,7 @@ func ReadWhole(name string, in io.Reader, rows int, use func([]format.Column, []
 	}
 	done := errors.New("done")
 	err = n.readRecords(io.MultiReader(bytes.NewReader(message), in), func(arrays []arrow.Array, row int) error {
-		columns, err := readColumns(n.columns, arrays, nil, make([]bytes.Buffer, len(n.columns)))
+		columns, err := readColumns(n.columns, arrays, nil, make([]columnBuffers, len(n.columns)))
 		if err != nil {
 			return n.ErrInRow(err, row)
 		}

@@ -108,6 +108,7 @@ type dataset struct {
 	wanted format.Wanted
 	opts   *options
 	types  map[string]columnType // the parsed Options.Types
+	hashes format.Hashes
 
 	hasExplicitFormat bool // whether Options.Format is set
 
@@ -147,11 +148,15 @@ func open(ctx context.Context, set *format.Set) ([]format.Part, error) {
 	for column, name := range set.Types {
 		t := fieldType(slices.Index(fieldTypeNames, name))
 		if t < 0 {
-			return nil, fault.Optionf("column %q has unknown type %q; Options.Types accepts %s, uint64 or category",
+			return nil, fault.Optionf("column %q has unknown type %q; Options.Types accepts %s, uint64, category or hash:N",
 				column, name, strings.Join(fieldTypeNames[typeBool:typeUint], ", "))
 		}
 		s.types[column] = columnType{typ: t, allowed: t.allowedTraits()}
 	}
+	for column := range set.Hashes { // cells are hashed as they are written
+		s.types[column] = columnType{typ: typeText, allowed: typeText.allowedTraits()}
+	}
+	s.hashes = set.Hashes
 	if err := s.loadOrCompareFiles(ctx, set); err != nil {
 		return nil, err
 	}
@@ -243,7 +248,8 @@ func (f *file) inferTypes(ctx context.Context, limit int) (map[string]columnType
 		types[name], fileTypes[i] = c, columns[i].traits.fieldType()
 	}
 	for _, name := range slices.Sorted(maps.Keys(f.set.types)) {
-		if _, ok := types[name]; !ok && !f.set.mode.Streamed { // for a stream, Options.Types may declare columns of later files
+		// For a stream, Options.Types may declare columns of later files. A hashed column may come from a directory's name.
+		if _, ok := types[name]; !ok && !f.set.mode.Streamed && f.set.hashes[name] == 0 {
 			return nil, f.Err(fault.Optionf("Options.Types specifies column %q, but the file has no such column", name))
 		}
 	}

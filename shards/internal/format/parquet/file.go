@@ -101,8 +101,10 @@ func (f *file) project(chosen ipcfile.FieldMask) (fields []*node, leaves []int) 
 
 // read returns an iterator over a row group in blocks of about 1 MiB, decoded on up to maxCores cores. Fields that
 // are not chosen are null. Buffers are reused, so only the two most recent blocks are valid, and none is valid after
-// release is called.
-func (f *file) read(in io.ReaderAt, group int, chosen ipcfile.FieldMask, maxCores int) (blocks iter.Seq2[[]arrow.Array, error], release func()) {
+// release is called. keepsDictionary selects the fields whose dictionary pages are not expanded.
+func (f *file) read(
+	in io.ReaderAt, group int, chosen ipcfile.FieldMask, keepsDictionary func(field int) bool, maxCores int,
+) (blocks iter.Seq2[[]arrow.Array, error], release func()) {
 	fields, leaves := f.project(chosen)
 	pages, done := f.openColumnChunks(in, group, leaves) // this may block, so acquire the buffers afterwards
 	cores := 1
@@ -119,6 +121,12 @@ func (f *file) read(in io.ReaderAt, group int, chosen ipcfile.FieldMask, maxCore
 	for i, leaf := range leaves {
 		columns[i] = columnReaderPool.Get().(*columnReader)
 		columns[i].reset(f.leaves[leaf], &pages[i], &stored[leaf].MetaData, bodies[i%cores])
+		columns[i].kept.isEnabled, columns[i].kept.dictionary = false, nil
+	}
+	for i, n := range fields {
+		if n != nil && len(n.children) == 0 && columns[n.leaf].canKeepIndices() {
+			columns[n.leaf].kept.isEnabled = keepsDictionary(i)
+		}
 	}
 	for i := range f.leaves { // count all leaves: types are inferred from the first block, which must not depend on the selection
 		size += float64(max(stored[i].MetaData.TotalUncompressedSize, 0))
@@ -167,7 +175,7 @@ func readFields(fields []*node, columns []*columnReader, rows, cores int) (array
 		return nil, 0, err
 	}
 	for _, c := range columns {
-		size += len(c.nonNull.data)
+		size += len(c.nonNull.data) + 8*len(c.kept.current) // an index becomes an int64 code
 	}
 	err = ipcfile.Guard(func() error {
 		for _, n := range fields {

@@ -44,7 +44,7 @@ func open(ctx context.Context, in *format.File, set *format.Set) ([]format.Part,
 	if err != nil {
 		return nil, err
 	}
-	t := arrowfile.File{File: in, Wanted: set.Wanted, Whole: set.Mode.Whole, ImageNames: set.ImageNames, Cost: footer.cost}
+	t := arrowfile.File{File: in, Set: set, Wanted: set.Wanted, Whole: set.Mode.Whole, ImageNames: set.ImageNames, Cost: footer.cost}
 	t.Read = func(ctx context.Context, part int, chosen ipcfile.FieldMask, use func(arrays []arrow.Array, row int) error) (err error) {
 		ctx, cancel := context.WithCancel(ctx)
 		defer cancel()
@@ -62,7 +62,7 @@ func open(ctx context.Context, in *format.File, set *format.Set) ([]format.Part,
 		for i := range part {
 			row += footer.numRows(i)
 		}
-		blocks, release := footer.read(r, part, chosen, cores.FromContext(ctx))
+		blocks, release := footer.read(r, part, chosen, t.KeepsDictionary, cores.FromContext(ctx))
 		defer release()
 		for arrays, err := range prefetch(blocks) {
 			if err != nil {

@@ -8,10 +8,12 @@ import (
 	"maps"
 	"math"
 	"slices"
+	"strconv"
 	"unicode/utf8"
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
+	"github.com/shardfeed/shardfeed/shards/internal/hashcode"
 	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
 )
 
@@ -49,7 +51,7 @@ func (all features) resolveBlanks(set *format.Set) {
 	for name, t := range all {
 		switch {
 		case !t.isBlank():
-		case set.Types[name] == "string":
+		case set.Types[name] == "string" || set.Hashes[name] > 0:
 			all[name] = notImage
 		case set.Mode.Streamed:
 			all[name] = notImage | notText | undecided
@@ -120,6 +122,11 @@ func (all features) read(ctx context.Context, file *format.File, set *format.Set
 		for i, c := range columns {
 			t := all[c.Name]
 			columns[i].Blank = c.Kind == ipcfile.Bytes && (t.isBlank() || t&undecided != 0)
+			if n := set.HashCodes(c.Name); n > 0 && t&multiValued != 0 && c.Kind == ipcfile.JSON {
+				columns[i] = format.UnreadableColumn(c.Name, c.Rows, fmt.Errorf("cannot hash feature %q: its steps differ in length", c.Name))
+			} else if n > 0 && t&multiValued != 0 && c.Type == batch.Int64 {
+				columns[i].Encodings = format.HashedEncodings(nil, n)
+			}
 		}
 		warnLateText(ctx, file, late)
 		return write(columns)
@@ -140,6 +147,9 @@ func (all features) read(ctx context.Context, file *format.File, set *format.Set
 				return &format.TypeError{Column: name, Err: fmt.Errorf("feature %q: %w", name, format.ErrType)}
 			case set.Mode.Streamed && t&undecided != 0:
 				late[name] |= traitsOf(steps, inSequence)
+			}
+			if n := set.HashCodes(name); n > 0 && t&multiValued != 0 {
+				steps = hashFeatures(steps, n)
 			}
 			values[name], err = t.value(steps, inSequence)
 			return err
@@ -190,4 +200,22 @@ func (t traits) value(steps []feature, inSequence bool) (any, error) {
 		return format.Text(f.bytes[0]), nil
 	}
 	return f.bytes[0], nil
+}
+
+// hashFeatures replaces the integers and byte strings of a list with their hash codes. Otherwise a list of byte strings
+// would become JSON, in which base64 is indistinguishable from text.
+func hashFeatures(steps []feature, n int64) []feature {
+	hashed := make([]feature, len(steps))
+	var digits []byte
+	for i, f := range steps {
+		hashed[i].floats = f.floats
+		for _, v := range f.ints {
+			digits = strconv.AppendInt(digits[:0], v, 10)
+			hashed[i].ints = append(hashed[i].ints, hashcode.Of(digits, n))
+		}
+		for _, v := range f.bytes {
+			hashed[i].ints = append(hashed[i].ints, hashcode.Of(v, n))
+		}
+	}
+	return hashed
 }
