@@ -156,10 +156,10 @@ def decode_rejected_image(data: memoryview, where: str, *arguments: Any) -> obje
     if not loads_truncated and bytes(data[:4]).startswith((b"\xff\xd8", b"\x89PNG")):
         raise OSError(f"{where}: {error}")
     try:
-        image = image_from_file(data, where, *options)
-        if image.mode != mode and image.mode.startswith(("I", "F")):
-            raise OSError(f"Pillow would clip the values of this image, whose mode is {image.mode}.")
-        image = image.convert(mode)
+        stored_mode = image_decoding.open_image(data, where).mode
+        if stored_mode.startswith(("I", "F")):
+            raise OSError(f"Pillow would clip the values of this image, whose mode is {stored_mode}.")
+        image = image_from_file(data, where, *options).convert(mode)
     except OSError as pillow_error:
         raise OSError(f"{where}: {error}") from pillow_error
     image.info = {}  # like the images that Go decodes

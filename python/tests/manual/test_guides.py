@@ -132,7 +132,7 @@ def run_rank(argv, rank, env, kill_after):
 
 
 def rows_of(batch):
-    column = next(np.asarray(batch[name]) for name in ("jpg", "input_ids", "price", "id") if name in batch)
+    column = next(np.asarray(batch[name]) for name in ("jpg", "input_ids", "price", "id", "sparse") if name in batch)
     samples = batch.samples.tolist()[: len(batch.samples) - batch.padded]
     return [(sample, zlib.crc32(row.tobytes())) for sample, row in zip(samples, column)]
 
