@@ -68,8 +68,12 @@ func TestHashedRunResumesOnlyWithItsType(t *testing.T) {
 func TestSourcesMustHaveTheSameHashTypes(t *testing.T) {
 	path := writeUsers(t)
 	for other, want := range map[string]string{"hash:5": "", "hash:6": "the type hash:6 in source 1", "int64": "not hashed"} {
-		a, b := pipeline.Files(path, userType(t, "hash:5")), pipeline.Files(path, userType(t, other))
-		for _, both := range []pipeline.Dataset{pipeline.Concat(a, b), pipeline.Mix([]pipeline.Dataset{a, b}, []float64{1, 1}, 0)} {
+		first, second := userType(t, "hash:5"), userType(t, other)
+		concatenated := pipeline.Concat(pipeline.Files(path, first), pipeline.Files(path, second))
+		first.Matrices = map[string][]string{"m": {"user", "clicked"}}
+		second.Matrices = first.Matrices
+		mixed := pipeline.Mix([]pipeline.Dataset{pipeline.Files(path, first), pipeline.Files(path, second)}, []float64{1, 1}, 0)
+		for _, both := range []pipeline.Dataset{concatenated, mixed} {
 			p, err := both.Open(t.Context(), pipeline.Config{BatchSize: 4})
 			if err == nil {
 				p.Close()
@@ -77,6 +81,20 @@ func TestSourcesMustHaveTheSameHashTypes(t *testing.T) {
 			if (err == nil) != (want == "") || err != nil && !strings.Contains(err.Error(), want) {
 				t.Errorf("with %s, got %v, want %q", other, err, want)
 			}
+		}
+	}
+}
+
+func TestCursorIgnoresHashedColumnsThatAreNotRead(t *testing.T) {
+	dataset, opts := pipeline.Files(writeUsers(t), shards.Options{}), userType(t, "hash:5")
+	opts.Columns = []string{"clicked"}
+	plain := openDataset(t, dataset, pipeline.Config{Options: shards.Options{Cache: opts.Cache, Columns: opts.Columns}, BatchSize: 12})
+	for b, err := range plain.Epoch(t.Context(), 0, 0) {
+		if err == nil {
+			_, _, err = openDataset(t, dataset, pipeline.Config{Options: opts, BatchSize: 12}).Resume(plain.Cursor(b.Step))
+		}
+		if err != nil {
+			t.Fatal(err)
 		}
 	}
 }

@@ -14,7 +14,7 @@ import (
 )
 
 // The codes are a stored format. These are from Python's xxhash package: xxh3_64_intdigest(text) % 1000003.
-var storedCodes = map[string]int{"a": 103908, "Käse": 245229, "007": 115010, "7": 218222, "-3": 295693, strings.Repeat("x", 300): 467205}
+var storedCodes = map[string]int{"a": 103908, "Käse": 245229, "007": 115010, "1.50": 629858, "7": 218222, "-3": 295693, strings.Repeat("x", 300): 467205}
 
 func hashing(columns ...string) shards.Options {
 	opts := shards.Options{Types: map[string]string{}}
@@ -32,6 +32,7 @@ func TestHashCodes(t *testing.T) {
 		want   []string
 	}{
 		"CSV cells as written":   {tree{"0.csv": "v,y\n007,0\n7,0\n-3,0\n", "1.csv": "v,y\nKäse,0\n" + long + ",0\n"}, "v", []string{"007", "7", "-3", "Käse", long}},
+		"CSV cells like floats":  {tree{"0.csv": "v,y\n7,0\n1.50,0\n"}, "v", []string{"7", "1.50"}},
 		"JSON of mixed types":    {tree{"0.jsonl": `{"v":7}` + "\n" + `{"v":"K\u00e4se"}` + "\n" + `{"v":-3}`}, "v", []string{"7", "Käse", "-3"}},
 		"JSON lists":             {tree{"0.jsonl": `{"v":["a",7]}` + "\n" + `{"v":[]}`, "1.jsonl": `{"v":[-3]}`}, "v", []string{"a", "7", "-3"}},
 		"partitions as written":  {tree{"v=007/0.csv": "y\n0\n", "v=7/0.csv": "y\n0\n"}, "v", []string{"007", "7"}},
@@ -70,6 +71,8 @@ func TestHashErrors(t *testing.T) {
 	typed := func(name string) shards.Options { return shards.Options{Types: map[string]string{"v": name}} }
 	inFloatMatrix := typed("hash:20000000")
 	inFloatMatrix.Matrices = map[string][]string{"m": {"x", "v"}}
+	withFloatFill := typed("hash:5")
+	withFloatFill.Fill = map[string]float64{"*": 0.5}
 	indexed := func(name string) string { return writeIndex(t, row("1"), t.TempDir()+"/a.index", typed(name)) }
 	for _, c := range []struct {
 		path string
@@ -84,6 +87,7 @@ func TestHashErrors(t *testing.T) {
 		{row(`["a",1.5]`), typed("hash:5"), "pandas stores integers as floats"},
 		{row("true"), typed("hash:5"), "only text, bytes, integers"},
 		{row(`[["a"]]`), typed("hash:5"), "only text, integers"},
+		{inDirectory(t, tree{"a.csv": "v,y\n1,0\n,0\n"}), withFloatFill, "set a separate fill value"},
 		{row("1"), inFloatMatrix, "would round the hash codes"},
 		{indexed("hash:5"), typed("hash:6"), "built with the type hash:5"},
 		{indexed("hash:5"), typed("category"), "built with the type hash:5"},
@@ -92,6 +96,19 @@ func TestHashErrors(t *testing.T) {
 		if _, _, err := readAllWithWarnings(t, c.path, c.opts); err == nil || !strings.Contains(err.Error(), c.want) {
 			t.Errorf("%v: got %v, want an error with %q", c.opts.Types, err, c.want)
 		}
+	}
+}
+
+// A new file can change the codes of the categories in the others, whose cached rows are then stale.
+func TestIndexedCategoriesFollowNewFiles(t *testing.T) {
+	dir, name := inDirectory(t, tree{"0.csv": "v,y\nb,0\n"}), t.TempDir()+"/a.index"
+	opts := shards.Options{Cache: t.TempDir(), Types: map[string]string{"v": "category"}}
+	for _, want := range [][]int{{0}, {1, 0}} {
+		os.Remove(name)
+		if got := readIntegers(t, writeIndex(t, dir, name, shards.Options{}), opts, "v"); !slices.Equal(got, want) {
+			t.Errorf("got the codes %v, want %v", got, want)
+		}
+		writeFiles(t, dir, tree{"1.csv": "v,y\na,0\n"})
 	}
 }
 
@@ -164,6 +181,9 @@ func TestClassFile(t *testing.T) {
 		if table := mustOpen(t, path, shards.Options{Cache: t.TempDir()}); !slices.Equal(table.Columns()[0].Classes, names) {
 			t.Errorf("%s has other class names", path)
 		}
+	}
+	if verified, err := shards.Verify(dir, nil, func(p shards.Problem) { t.Error(p.Err) }); err != nil {
+		t.Errorf("Verify returned %+v and %v", verified, err)
 	}
 	if err := os.Remove(dir + "/.classes"); err != nil {
 		t.Fatal(err)

@@ -235,6 +235,7 @@ func TestDiscardInvalidatesRunningAttempt(t *testing.T) {
 	_, err = stale.Parts() // waits for the background upload
 	check(t, err)
 	s.Put("out/mine", nil)
+	s.Put("out/.upload/classes-"+strings.Repeat("0", 64), []byte("{}"))
 	check(t, upload.Discard(t.Context(), s.url))
 	if keys := s.Keys(); !slices.Equal(keys, []string{"out/mine"}) {
 		t.Errorf("unexpected bucket contents after cleanup: %q", keys)

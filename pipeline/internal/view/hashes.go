@@ -2,7 +2,9 @@ package view
 
 import (
 	"crypto/sha256"
+	"fmt"
 	"maps"
+	"net/url"
 	"slices"
 
 	"github.com/shardfeed/shardfeed/internal/base/fault"
@@ -12,8 +14,8 @@ import (
 
 // This file makes sure that a code of a hashed column means the same in all sources, and after a run resumes.
 
-// hashTypes returns the type of each hashed column of t, such as "hash:1000". isKnown is false if the user's code
-// produces the rows.
+// hashTypes returns the type of each hashed column that t reads, such as "hash:1000". isKnown is false if the user's
+// code produces the rows.
 func (t *sourceTable) hashTypes() (types map[string]string, isKnown bool) {
 	table, _ := t.Table.(*shards.Table)
 	if t.isCustom() {
@@ -23,9 +25,12 @@ func (t *sourceTable) hashTypes() (types map[string]string, isKnown bool) {
 		return nil, false
 	}
 	types = map[string]string{}
-	for column, encodings := range table.Traits().Encodings {
-		if encodings.Hash() != "" {
-			types[column] = encodings.Hash()
+	traits := table.Traits()
+	for _, c := range table.Columns() {
+		for _, name := range append([]string{c.Name}, traits.Members[c.Name]...) {
+			if typeName := traits.Encodings[name].Hash(); typeName != "" {
+				types[name] = typeName
+			}
 		}
 	}
 	return types, !t.isTransformed()
@@ -39,7 +44,12 @@ func (s *Set) addHashProperties() {
 		byType[types[column]] = append(byType[types[column]], column)
 	}
 	for _, typeName := range slices.Sorted(maps.Keys(byType)) {
-		s.addProperty("the type %s for some columns (%.4x)", typeName, sha256.Sum256([]byte(stabletext.Sprintf("%q", byType[typeName]))))
+		columns := byType[typeName]
+		which := "column " + url.PathEscape(columns[0]) // commas and semicolons separate properties
+		if len(columns) > 1 {
+			which += fmt.Sprintf(" and %d more (%.4x)", len(columns)-1, sha256.Sum256([]byte(stabletext.Sprintf("%q", columns))))
+		}
+		s.addProperty("the type %s for %s", typeName, which)
 	}
 }
 
@@ -49,23 +59,13 @@ func (m *columnMatcher) checkHashes(t *sourceTable) error {
 	want, isWantKnown := m.reference.hashTypes()
 	for _, column := range slices.Sorted(slices.Values(slices.AppendSeq(slices.Collect(maps.Keys(got)), maps.Keys(want)))) {
 		areComparable := isGotKnown && isWantKnown || got[column] != "" && want[column] != ""
-		if got[column] != want[column] && areComparable && t.mayRead(column) && !m.skip(t, column) {
+		if got[column] != want[column] && areComparable && !m.skip(t, column) {
 			return fault.Optionf("pipeline: column %q has %s in source %d (%s), but %s in source 0 (%s); "+
 				"give it the same type for both in Options.Types", column, describeHash(got[column]), t.index, t.name,
 				describeHash(want[column]), m.reference.name)
 		}
 	}
 	return nil
-}
-
-// mayRead reports whether the column is in t's batches, either by itself or possibly within a matrix.
-func (t *sourceTable) mayRead(column string) bool {
-	for _, members := range t.opts.Matrices {
-		if len(members) == 0 || slices.Contains(members, column) {
-			return true
-		}
-	}
-	return hasColumn(t.Columns(), column)
 }
 
 func describeHash(typeName string) string {

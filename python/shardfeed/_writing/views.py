@@ -18,7 +18,7 @@ from .values import is_arrow
 
 _TYPES_LOST_WARNING = (
     "write() infers the column types of this {} from its values, so class names are lost and numeric types may "
-    "change. To preserve them, {}."
+    "change. Hash codes become plain integers, which must not be hashed again. To preserve the types, {}."
 )
 
 

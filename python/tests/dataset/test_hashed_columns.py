@@ -153,6 +153,13 @@ def test_codes_equal_those_of_xxhash(tmp_path, command, extension, seed):
             read_column(tmp_path / copy, 1, types={"v": "hash:5"}, **options)
 
 
+@pytest.mark.parametrize("values", [[1.0], [True], pa.array([1], pa.duration("s")), pa.array([1], pa.timestamp("s"))])
+def test_other_kinds_are_refused(tmp_path, values):
+    pq.write_table(pa.table({"v": values}), tmp_path / "a.parquet")
+    with pytest.raises(ValueError, match='cannot read column "v" as hash:5'):
+        read_column(tmp_path, 1, types={"v": "hash:5"})
+
+
 def test_category_of_lists_warns(tmp_path):
     pq.write_table(pa.table({"genres": [["a", "b"], ["b", "a"]]}), tmp_path / "a.parquet")
     with warns_once('"genres"', "each whole list is one category", "hash:N"):

@@ -406,7 +406,7 @@ def test_mean_and_std_on_0_to_255_scale_warn(tmp_path):
 
 @pytest.mark.parametrize("other", [b"no image at all", b"P5 1 1 65535 \x12\x34"], ids=["unknown", "16 bits"])
 def test_transform_gets_an_image_that_only_pillow_reads(tmp_path, other):
-    file = encode_image(random_image(5, 7, 3), "PPM")
+    file = encode_image(random_image(5, 8, 3), "PCX")
     (tmp_path / "cat").mkdir()
     for name, content in {"0.jpg": file, "1.jpg": other}.items():
         (tmp_path / "cat" / name).write_bytes(content)
@@ -415,5 +415,5 @@ def test_transform_gets_an_image_that_only_pillow_reads(tmp_path, other):
     )
     batches = iter(loader)
     assert numpy.array_equal(next(batches)["pixels"][0], numpy.asarray(Image.open(io.BytesIO(file))))
-    with pytest.raises(OSError, match="unknown image format"):
+    with pytest.raises(OSError, match="1.jpg.*convert the .* to PNG"):
         next(batches)

@@ -70,13 +70,15 @@ func (c Column) Hash(n int64) (hashed Column, err error) {
 	switch recorded := c.Encodings.Hash(); {
 	case recorded == hashcode.TypeName(n):
 		return c, nil
+	case recorded == string(traits.Mixed):
+		return c, errors.New("it was written from files of which only some were hashed; hash the original data, and write it again")
 	case recorded != "":
 		return c, fault.Optionf("it already contains the codes of %s; remove it from Options.Types, or hash the original data", recorded)
 	case c.Kind == ipcfile.JSON:
 		hashed, err = c.hashJSON(coder)
 	case c.Kind == "" || isText:
 		hashed, err = c.Codes(coder)
-	case c.Kind != ipcfile.Number || c.WithoutLooseUnit().Unit != 0:
+	case c.Kind != ipcfile.Number || c.Unit != 0:
 		return c, fmt.Errorf("only text, bytes, integers and lists of them can be hashed, but its type is %v; "+
 			"use the type category, or write the column as text", c)
 	case c.Type >= batch.Float16 && !hasOnlyEmptyLists:
@@ -86,7 +88,8 @@ func (c Column) Hash(n int64) (hashed Column, err error) {
 	default:
 		hashed, err = c.Codes(coder)
 	}
-	hashed.Blank = c.Kind == "" || c.Kind == ipcfile.JSON && c.Rows > 0 && !slices.Contains(c.Null, false) && c.Null != nil
+	isAllNull := len(hashed.Null) > 0 && !slices.Contains(hashed.Null, false)
+	hashed.Blank = c.Kind == "" || c.Kind == ipcfile.JSON && isAllNull // see isUntypedCodes
 	hashed.Encodings = HashedEncodings(c.Encodings, n)
 	return hashed, err
 }
@@ -97,7 +100,7 @@ func (c Column) hashItems(coder Coder) (Column, error) {
 	items.Rows, items.Data, items.Null, items.Classes = len(c.Data)/c.Type.Size(), c.Data, c.NullValues, c.Classes
 	codes, err := items.Codes(coder)
 	c.Type, c.Data, c.NullValues, c.Classes = batch.Int64, codes.Data, codes.Null, nil
-	c.Unit, c.LooseUnit, c.nullLists = 0, false, nil
+	c.nullLists = nil
 	for row, isNull := range c.Null {
 		if isNull {
 			clear(c.Row(row).Data)
@@ -155,7 +158,10 @@ func (c Column) hashJSON(coder Coder) (Column, error) {
 	return hashed, nil
 }
 
-func isJSONNull(value []byte) bool { return len(value) == 0 || string(value) == "null" }
+// isJSONNull reports whether value is missing. Python writes NaN for a string that is missing in pandas.
+func isJSONNull(value []byte) bool {
+	return len(value) == 0 || string(value) == "null" || string(value) == "NaN"
+}
 
 // nameOfJSON returns the bytes to hash for a JSON string or integer, and nil for null.
 func nameOfJSON(value []byte, isBase64 bool) ([]byte, error) {
@@ -172,7 +178,7 @@ func nameOfJSON(value []byte, isBase64 bool) ([]byte, error) {
 		return value[1:], nil
 	case len(bytes.TrimLeft(value, "-0123456789")) == 0:
 		return value, nil
-	case bytes.IndexByte([]byte("[{tf"), value[0]) < 0:
+	case value[0] == '-' || '0' <= value[0] && value[0] <= '9':
 		return nil, errFloats
 	}
 	return nil, fmt.Errorf("only text, integers and lists of them can be hashed, but it contains %.40s; "+

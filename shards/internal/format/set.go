@@ -29,9 +29,9 @@ type Set struct {
 	encodesColumns bool
 }
 
-// HashCodes returns N if the caller hashes the column with the type hash:N, and 0 otherwise. A format may then return the
+// NumHashCodes returns N if the caller hashes the column with the type hash:N, and 0 otherwise. A format may then return the
 // codes itself, with [HashedEncodings].
-func (s *Set) HashCodes(column string) int64 {
+func (s *Set) NumHashCodes(column string) int64 {
 	if !s.encodesColumns {
 		return 0
 	}

@@ -195,7 +195,8 @@ func appendPackedRows(columns []ipcfile.Column) []ipcfile.Column {
 // data for one record batch.
 func packedColumnsToFill(columns []ipcfile.Column, values []ipcfile.Values) (nulls []int) {
 	for i, c := range columns {
-		if rows, _ := c.Packed(); rows != nil && values[i].Nulls > 0 && len(bytes.Trim(c.Fill, "\x00")) > 0 {
+		hasNonzeroFill := len(bytes.Trim(c.Fill, "\x00")) > 0
+		if rows, _ := c.Packed(); rows != nil && values[i].Nulls > 0 && hasNonzeroFill {
 			nulls = append(nulls, i)
 		}
 	}
@@ -221,7 +222,7 @@ func fieldsOf(columns []ipcfile.Column) []batch.Field {
 // describeColumns converts columns to schema.Column values, adding the class names.
 func (t *Table) describeColumns(file *ipcfile.File, columns []ipcfile.Column) ([]schema.Column, error) {
 	if t.opts.Classes == nil {
-		if err := file.LoadClasses(t.requests.NewContext(context.Background()), source.File{Name: file.Name}); err != nil {
+		if err := file.LoadClasses(context.Background(), source.File{Name: file.Name}); err != nil {
 			return nil, file.WrapError(err)
 		}
 	}

@@ -100,7 +100,10 @@ func expandNullError(ctx context.Context, err error, files Files, opts Options) 
 		}
 		nullErr.Columns = append(nullErr.Columns, fmt.Sprintf("%q (%d)", name, nulls))
 		if fill.TypeErr != nil {
-			nullErr.FillErr, floatColumns = fill.TypeErr, append(floatColumns, name)
+			nullErr.FillErr = fill.TypeErr
+		}
+		if fill.TypeErr != nil && opts.Hashes[name] == 0 { // float64 would round large hash codes
+			floatColumns = append(floatColumns, name)
 		}
 	}
 	if floatColumns != nil {

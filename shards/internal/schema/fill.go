@@ -33,8 +33,8 @@ func (o Selection) NullFill(c Column) (f NullFill, err error) {
 	v, hasNumber := o.Fill[c.Name]
 	text, hasText := o.FillText[c.Name]
 	named := hasNumber || hasText
-	hashCodes := o.Hashes[c.Name]
-	if hasText && !isText && hashCodes == 0 {
+	numHashCodes := o.Hashes[c.Name]
+	if hasText && !isText && numHashCodes == 0 {
 		return f, fault.Optionf("shards: the fill value is a string for non-text column %q; "+
 			"use a number such as 0 instead", c.Name)
 	}
@@ -43,8 +43,8 @@ func (o Selection) NullFill(c Column) (f NullFill, err error) {
 		text, hasText = o.FillText[Wildcard]
 	}
 	switch {
-	case hasText && hashCodes > 0:
-		return NullFill{Value: batch.Values("", []int64{hashcode.Of([]byte(text), hashCodes)}).Data}, nil
+	case hasText && numHashCodes > 0:
+		return NullFill{Value: batch.Values("", []int64{hashcode.Of([]byte(text), numHashCodes)}).Data}, nil
 	case hasText && isText:
 		return NullFill{Value: []byte{0}, Text: text}, nil
 	case !hasNumber:

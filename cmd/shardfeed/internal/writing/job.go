@@ -146,7 +146,7 @@ type part struct {
 	abandonPath   string          // marker file that Python creates to abandon the write
 	peerProbe     json.RawMessage // another part's fingerprint of the transform's output, or nil
 	state         state
-	savedAt       time.Time // when the state was last saved
+	saves         saveTimer // for saveState
 	hasSavedProbe bool      // whether this process has saved a fingerprint of the transform's output
 	total         totals    // counts and column types of all rows written to the part
 	blocks        *BlockStore
@@ -251,7 +251,7 @@ func (p *part) write(ctx context.Context, a output.Attempt, recorded output.Part
 		return err
 	}
 	p.isIncomplete = true
-	p.savedAt = time.Now()
+	p.saves.began = time.Now()
 	switch {
 	case !p.isLegacy():
 		err = p.receiveBlocks(ctx)

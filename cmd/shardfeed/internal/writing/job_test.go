@@ -354,7 +354,7 @@ func (w *probeRecorder) Save(text json.RawMessage) error {
 func TestResumedJobSavesFirstProbeImmediately(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := &probeRecorder{}
-		p := &part{committer: tableCommitter{Attempt: w}, total: totals{Rows: 5}, savedAt: time.Now()}
+		p := &part{committer: tableCommitter{Attempt: w}, total: totals{Rows: 5}, saves: saveTimer{began: time.Now()}}
 		err := errors.Join(p.setProbe([]byte("1")), p.setProbe([]byte("2")))
 		if err != nil || !slices.Equal(w.probes, []string{"1"}) {
 			t.Errorf("saved probes %q with error %v, want only the first probe", w.probes, err)
@@ -509,4 +509,12 @@ func TestDriverCanBeginDiscardAndFinishJob(t *testing.T) {
 			t.Errorf("got classes %q, want 2 classes", got)
 		}
 	})
+}
+
+func TestSlowSavesAreSpacedOut(t *testing.T) {
+	quick := saveTimer{began: time.Now().Add(-time.Hour), cost: time.Minute}
+	slow := saveTimer{began: quick.began, cost: 30 * time.Minute}
+	if !quick.isDue(time.Second) || slow.isDue(time.Second) || quick.isDue(2*time.Hour) {
+		t.Error("a save must wait for both its interval and ten times the duration of the last one")
+	}
 }

@@ -9,7 +9,6 @@ import (
 	"path/filepath"
 	"slices"
 	"sort"
-	"time"
 
 	"golang.org/x/sync/errgroup"
 
@@ -79,7 +78,7 @@ func (p *part) receiveBatches(ctx context.Context) error {
 			err = context.Cause(ctx)
 		case !b.isEmpty():
 			err = p.appendBatch(ctx, b, finish)
-			if err == nil && !p.isTemporary && time.Since(p.savedAt) > progressInterval {
+			if err == nil && !p.isTemporary && p.saves.isDue(progressInterval) {
 				err = p.saveState()
 			}
 		default:

@@ -51,7 +51,7 @@ func (j Job) newState() state {
 }
 
 func (p *part) saveState() error {
-	p.savedAt = time.Now()
+	defer p.saves.start()()
 	text, err := stablejson.Marshal(progressRecord{p.total, p.state.Probe})
 	if err != nil {
 		return err
@@ -67,7 +67,7 @@ func (p *part) saveState() error {
 // always saved, because it identifies the code that produces the following rows.
 func (p *part) setProbe(probe json.RawMessage) error {
 	p.state.Probe = probe
-	if p.hasSavedProbe && p.total.Rows > 0 && time.Since(p.savedAt) < time.Second {
+	if p.hasSavedProbe && p.total.Rows > 0 && !p.saves.isDue(time.Second) {
 		return nil
 	}
 	p.hasSavedProbe = true

@@ -25,12 +25,30 @@ const listsAreTensors = true
 // received since the last checkpoint are lost.
 const saveInterval = 200 * time.Millisecond
 
+// A saveTimer spaces out repeated saves.
+type saveTimer struct {
+	began time.Time     // when the last save began
+	cost  time.Duration // how long it took
+}
+
+// start records that a save begins. Call stop when it has ended.
+func (t *saveTimer) start() (stop func()) {
+	t.began = time.Now()
+	return func() { t.cost = time.Since(t.began) }
+}
+
+// isDue reports whether interval has passed since the last save. Saves include the class names, which can be very
+// large, so slow saves are limited to a tenth of the time.
+func (t *saveTimer) isDue(interval time.Duration) bool {
+	return time.Since(t.began) > max(interval, 10*t.cost)
+}
+
 // openTable is the single-shard table that is currently being written.
 type openTable struct {
 	totals
-	dir     string        // the working directory that contains the table
-	writer  *typed.Writer // nil before the first row
-	savedAt time.Time
+	dir    string        // the working directory that contains the table
+	writer *typed.Writer // nil before the first row
+	saves  saveTimer
 }
 
 func (t *openTable) path() string { return filepath.Join(t.dir, tableName) }
@@ -86,10 +104,10 @@ func (p *part) receiveMessage(ctx context.Context, finish func()) (isLast bool, 
 	if err := p.appendBlock(ctx, b, finish); err != nil {
 		return false, err
 	}
-	if !p.isTemporary && time.Since(p.savedAt) > progressInterval {
+	if !p.isTemporary && p.saves.isDue(progressInterval) {
 		err = p.saveState()
 	}
-	if err == nil && time.Since(p.current.savedAt) > saveInterval {
+	if err == nil && p.current.saves.isDue(saveInterval) {
 		err = p.checkpointTable()
 	}
 	return false, err
@@ -207,7 +225,7 @@ func (p *part) checkpointTable() error {
 	if !p.savesPartialShards || t.dir == "" {
 		return nil
 	}
-	t.savedAt = time.Now()
+	defer t.saves.start()()
 	note, err := stablejson.Marshal(t.totals)
 	if err != nil {
 		return err

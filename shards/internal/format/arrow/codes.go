@@ -15,12 +15,12 @@ import (
 
 // This file reads the columns that become integer codes, either as categories or by hashing.
 
-// hashCodes returns the result of format.Set.HashCodes, or 0 if n has no Set.
-func (n *File) hashCodes(column string) int64 {
+// numHashCodes returns the result of format.Set.NumHashCodes, or 0 if n has no Set.
+func (n *File) numHashCodes(column string) int64 {
 	if n.Set == nil {
 		return 0
 	}
-	return n.Set.HashCodes(column)
+	return n.Set.NumHashCodes(column)
 }
 
 // KeepsDictionary reports whether Read should return the top-level field with the given index as a dictionary array, if
@@ -46,7 +46,7 @@ func (f *flatColumn) prepareHashing(t arrow.DataType, n int64) {
 	_, kind := valueType(t)
 	switch {
 	case isTextList(t):
-		f.Kind, f.Type, f.Shape, f.itemCodes = ipcfile.Number, batch.Int64, format.Ragged, n
+		f.Kind, f.Type, f.Shape, f.numItemCodes = ipcfile.Number, batch.Int64, format.Ragged, n
 		if fixed, ok := t.(*arrow.FixedSizeListType); ok && fixed.Len() > 0 {
 			f.Shape = []int{int(fixed.Len())}
 		}
@@ -61,15 +61,15 @@ func (f *flatColumn) prepareHashing(t arrow.DataType, n int64) {
 func (f *flatColumn) readItems(items arrow.Array, null []bool) (format.Column, error) {
 	c := format.NumberColumn(f.Name, f.Type)
 	c.Kind, c.Unit = f.Kind, f.Unit
-	if f.itemCodes > 0 {
+	if f.numItemCodes > 0 {
 		c = format.BytesColumn(f.Name, ipcfile.Bytes)
 	}
 	c.Rows = items.Len()
 	c, err := readValues(c, items, null)
-	if f.itemCodes == 0 || err != nil {
+	if f.numItemCodes == 0 || err != nil {
 		return c, err
 	}
-	return c.Hash(f.itemCodes)
+	return c.Hash(f.numItemCodes)
 }
 
 // sharedDictionary is the dictionary of a column's previous block.

@@ -34,8 +34,8 @@ type flatColumn struct {
 
 	hasLargeIntegers bool // whether the values are integer decimals that float64 may round
 
-	isCoded   bool  // see format.Set.IsCoded
-	itemCodes int64 // if the rows are lists of text that are hashed, the number of codes; otherwise 0
+	isCoded      bool  // see format.Set.IsCoded
+	numItemCodes int64 // if the rows are lists of text that are hashed, the number of codes; otherwise 0
 
 	shapeWarning string // the warning to issue if the rows are tensors whose shape is lost
 }
@@ -73,8 +73,8 @@ func (n *File) flatten(schema *arrow.Schema, hints *ipcfile.File) (columns []fla
 		if err != nil || m.Hidden {
 			return err
 		}
-		hashCodes := n.hashCodes(name)
-		if m.AsJSON && (hashCodes == 0 || !isTextList(field.Type)) {
+		numHashCodes := n.numHashCodes(name)
+		if m.AsJSON && (numHashCodes == 0 || !isTextList(field.Type)) {
 			keys, err := allKeys()
 			if k := keys[path[0]]; k != nil || err != nil {
 				keep(flatColumn{
@@ -117,8 +117,8 @@ func (n *File) flatten(schema *arrow.Schema, hints *ipcfile.File) (columns []fla
 			c.Unit = h.Duration
 			c.LooseUnit = true
 		}
-		if hashCodes > 0 {
-			c.prepareHashing(field.Type, hashCodes)
+		if numHashCodes > 0 {
+			c.prepareHashing(field.Type, numHashCodes)
 		}
 		c.isCoded = n.Set != nil && n.Set.IsCoded(name)
 		keep(c)

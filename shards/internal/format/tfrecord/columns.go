@@ -122,8 +122,9 @@ func (all features) read(ctx context.Context, file *format.File, set *format.Set
 		for i, c := range columns {
 			t := all[c.Name]
 			columns[i].Blank = c.Kind == ipcfile.Bytes && (t.isBlank() || t&undecided != 0)
-			if n := set.HashCodes(c.Name); n > 0 && t&multiValued != 0 && c.Kind == ipcfile.JSON {
-				columns[i] = format.UnreadableColumn(c.Name, c.Rows, fmt.Errorf("cannot hash feature %q: its steps differ in length", c.Name))
+			if n := set.NumHashCodes(c.Name); n > 0 && t&multiValued != 0 && c.Kind == ipcfile.JSON {
+				columns[i] = format.UnreadableColumn(c.Name, c.Rows, fmt.Errorf("cannot hash feature %q: its steps differ in length; "+
+					"pad them to one length, or hash the values in a transform", c.Name))
 			} else if n > 0 && t&multiValued != 0 && c.Type == batch.Int64 {
 				columns[i].Encodings = format.HashedEncodings(nil, n)
 			}
@@ -148,7 +149,7 @@ func (all features) read(ctx context.Context, file *format.File, set *format.Set
 			case set.Mode.Streamed && t&undecided != 0:
 				late[name] |= traitsOf(steps, inSequence)
 			}
-			if n := set.HashCodes(name); n > 0 && t&multiValued != 0 {
+			if n := set.NumHashCodes(name); n > 0 && t&multiValued != 0 {
 				steps = hashFeatures(steps, n)
 			}
 			values[name], err = t.value(steps, inSequence)
