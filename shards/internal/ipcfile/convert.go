@@ -166,12 +166,6 @@ func (v *Values) ReplaceNulls(dst []byte, begin, size int) {
 		return
 	}
 	for _, m := range c.valueNulls {
-		if size == len(c.fill) && len(dst) == size && m.valuesPerBit == 1 { // a single number needs no divisions
-			if m.isNull(begin) {
-				copy(dst, c.fill)
-			}
-			continue
-		}
 		bytes := m.valuesPerBit * len(c.fill)
 		for i := range len(dst) / bytes {
 			if m.isNull(begin*size/bytes + i) {

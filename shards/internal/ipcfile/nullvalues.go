@@ -13,3 +13,20 @@ func (v *Values) MarkNulls(row, values int, null []bool) {
 		}
 	}
 }
+
+// MarkNullRows sets flag in marks[row*stride] for each of the rows that is null or contains a null. The column must have a
+// fixed shape, with the given number of values per row.
+func (v *Values) MarkNullRows(marks []byte, stride int, flag byte, rows, values int) {
+	for _, m := range v.Conversion.valueNulls {
+		bitsPerRow := values / m.valuesPerBit
+		for row, bit := 0, 0; row < rows; row++ {
+			for end := bit + bitsPerRow; bit < end; bit++ {
+				mark := byte(0)
+				if m.isNull(bit) { // compiled without a branch, which matters because nulls are hard to predict
+					mark = flag
+				}
+				marks[row*stride] |= mark
+			}
+		}
+	}
+}

@@ -168,30 +168,28 @@ func (p *rowSegment) storedBytes(loc *rowLocation) []byte {
 // convertRows copies each row in src.toConvert to scratch memory, expanding booleans and replacing nulls. It then
 // updates src to point to the converted copies.
 func (r *batchReader) convertRows(s *scratch, src *sourceRows) {
+	if len(src.toConvert) == 0 {
+		return
+	}
 	g := r.gather
 	words := (g.size + wordSize - 1) / wordSize
 	if n := len(src.toConvert) * words; n > len(s.rows) {
 		s.rows = make([]uint64, n)
 	}
+	data, rowBytes := batch.Values("", s.rows).Data, words*wordSize // aligned for all types
 	for k, a := range src.toConvert {
-		row := batch.Values("", s.rows[k*words:(k+1)*words]).Data // aligned for all types
+		row := data[k*rowBytes:][:rowBytes]
 		for i := range g.segments {
 			p := &g.segments[i]
-			if v := &a.record.values[p.column]; v.Conversion != nil && p.copyData == nil {
+			if v := &a.record.values[p.column]; !p.isPacked && v.Conversion != nil { // the packed rows need no conversion
 				v.Copy(row[p.concatOffset:], a.row, a.row+1, p.stride)
 			} else {
 				copy(row[p.concatOffset:], p.storedBytes(&a.rowLocation))
 			}
 			src.segments[i][a.index] = strips.At(row[p.concatOffset:])
 		}
-		for _, k := range a.record.nullColumns {
-			at, size := g.offsets[k], r.columns[k].Field.RowBytes()
-			// A null is stored as zeros, so most numbers need no look at the bitmap.
-			if isScalar := len(r.columns[k].Field.Shape) == 0; !isScalar || row[at] == 0 {
-				a.record.values[k].ReplaceNulls(row[at:at+size], a.row, size)
-			}
-		}
 	}
+	r.fillNulls(data, rowBytes, src.toConvert)
 }
 
 // runCopyOp applies op to the source rows, writing to the batch columns in targets starting at row index first. It

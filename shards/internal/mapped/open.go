@@ -299,7 +299,8 @@ func (t *Table) addRecords(s *shard, columns []ipcfile.Column) error {
 			}
 		}
 		if rows > 0 {
-			r := record{first: t.rows, end: t.rows + rows, fileID: fileID, recordData: &recordData{file, k, values, packedColumnsToFill(columns, values)}}
+			r := record{first: t.rows, end: t.rows + rows, fileID: fileID, recordData: &recordData{file: file, batch: k, values: values}}
+			r.nullColumns = packedColumnsToFill(columns, values)
 			r.needsConversion = len(r.nullColumns) > 0
 			for _, p := range t.gather.segments {
 				if p.isPacked {

@@ -86,9 +86,10 @@ type record struct {
 // recordData holds the source file and the column data of a record batch.
 type recordData struct {
 	file        *ipcfile.File
-	batch       int              // index of the record batch in the file
-	values      []ipcfile.Values // the data for each entry of Table.columns
-	nullColumns []int            // indexes of the packed columns whose nulls must be replaced
+	batch       int                        // index of the record batch in the file
+	values      []ipcfile.Values           // the data for each entry of Table.columns
+	nullColumns []int                      // indexes of the packed columns whose nulls must be replaced
+	nulls       atomic.Pointer[nullMatrix] // see record.nullMatrix
 }
 
 // buildRowLookup builds t.buckets, the lookup table that findRecord uses to map a row to its record batch.
