@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/shardfeed/shardfeed/internal/base/fault"
+	"github.com/shardfeed/shardfeed/internal/waiting/timing"
 )
 
 // Chunk groups the items of a source into newly allocated slices of the given size, and returns a source of those
@@ -163,7 +164,7 @@ type sourceReader[T any] struct {
 	err    error              // why the source ended early; valid once items is closed
 	cancel context.CancelFunc
 
-	timeInSource stopwatch // runs while the reader waits for the source's next item
+	timeInSource timing.Clock // runs while the reader waits for the source's next item
 }
 
 // startSourceReader starts a goroutine that sends each item of source, along with its cost, to the returned reader's
@@ -185,8 +186,9 @@ func startSourceReader[T any](ctx context.Context, source func(context.Context) 
 }
 
 func (r *sourceReader[T]) read(ctx context.Context, source func(context.Context) iter.Seq2[T, error], costOf func(T) int) error {
+	r.timeInSource.Start()
 	for item, err := range source(ctx) {
-		r.timeInSource.stop()
+		r.timeInSource.Stop()
 		if err != nil {
 			return err
 		}
@@ -201,7 +203,7 @@ func (r *sourceReader[T]) read(ctx context.Context, source func(context.Context)
 		if ctx.Err() != nil {
 			break
 		}
-		r.timeInSource.start()
+		r.timeInSource.Start()
 	}
 	return context.Cause(ctx) // a cancelled source may end as if it had no more items
 }

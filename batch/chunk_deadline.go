@@ -1,8 +1,9 @@
 package batch
 
 import (
-	"sync"
 	"time"
+
+	"github.com/shardfeed/shardfeed/internal/waiting/timing"
 )
 
 // backlogGrace is the total time for which an overdue batch may still wait for the source. ChunkBy cannot see a
@@ -17,18 +18,18 @@ type batchDeadline struct {
 	maxWait      time.Duration
 	firstReadAt  time.Time     // when the batch's first item was read from the source
 	startedAt    time.Time     // when that item entered the batch, which is later if the loop body was running
-	timeInSource *stopwatch    // the time that the reader has spent waiting for the source
+	timeInSource *timing.Clock // the time that the reader has spent waiting for the source
 	graceEnd     time.Duration // the value of timeInSource at which the grace period ends
 }
 
 // newBatchDeadline returns the deadline of a batch that is receiving its first item now.
-func newBatchDeadline(maxWait time.Duration, firstReadAt time.Time, timeInSource *stopwatch) batchDeadline {
+func newBatchDeadline(maxWait time.Duration, firstReadAt time.Time, timeInSource *timing.Clock) batchDeadline {
 	return batchDeadline{
 		maxWait:      maxWait,
 		firstReadAt:  firstReadAt,
 		startedAt:    time.Now(),
 		timeInSource: timeInSource,
-		graceEnd:     timeInSource.elapsed() + backlogGrace,
+		graceEnd:     timeInSource.Sum() + backlogGrace,
 	}
 }
 
@@ -36,38 +37,7 @@ func newBatchDeadline(maxWait time.Duration, firstReadAt time.Time, timeInSource
 // runs only while the reader waits for the source. The batch must end if the result is not positive.
 func (d batchDeadline) timeLeft() time.Duration {
 	untilDue := d.maxWait - time.Since(d.firstReadAt)
-	graceLeft := d.graceEnd - d.timeInSource.elapsed()
+	graceLeft := d.graceEnd - d.timeInSource.Sum()
 	fillTimeLeft := d.maxWait - time.Since(d.startedAt) // filling a batch never takes longer than maxWait
 	return min(max(untilDue, graceLeft), fillTimeLeft)
-}
-
-// A stopwatch adds up the time between calls of start and stop. It is safe for concurrent use.
-type stopwatch struct {
-	mu        sync.Mutex
-	total     time.Duration // without the current interval
-	startedAt time.Time     // zero while the stopwatch is stopped
-}
-
-func (s *stopwatch) start() {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.startedAt = time.Now()
-}
-
-func (s *stopwatch) stop() {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if !s.startedAt.IsZero() {
-		s.total += time.Since(s.startedAt)
-		s.startedAt = time.Time{}
-	}
-}
-
-func (s *stopwatch) elapsed() time.Duration {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.startedAt.IsZero() {
-		return s.total
-	}
-	return s.total + time.Since(s.startedAt)
 }

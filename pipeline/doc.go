@@ -42,7 +42,7 @@
 // smaller binary by using the packages sampler, batch and loader directly: see the examples of package loader.
 //
 // The names that are marked as deprecated exist to support Python's Loader and trainer/loop. They will keep
-// working. They are marked only so that documentation tools hide them.
+// working. They are marked only so that pkg.go.dev hides them.
 //
 // # How a run resumes
 //

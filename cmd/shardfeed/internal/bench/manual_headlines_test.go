@@ -56,8 +56,8 @@ func (m *publishedResults) medianSpeedupTable(t *testing.T) string {
 func (m *publishedResults) headlineTable(t *testing.T, overview []bench.Result) string {
 	table := tableHeader("API", "Benchmark", "shardfeed", "PyTorch", "Speedup")
 	for _, row := range []overviewRow{
-		{title: "Listing one of 8 ranks' shuffled share of 100 million samples, once per epoch", measure: "reshuffle/epoch", workload: "100000000 samples"},
 		{title: "Decoding and resizing JPEG images, against PyTorch's fastest CPU decoder", measure: "load/loader", workload: "jpeg"},
+		{title: "Listing one of 8 ranks' shuffled share of 100 million samples, once per epoch", measure: "reshuffle/epoch", workload: "100000000 samples"},
 		{title: "Training a small MLP with 128 samples per CPU rank, each system on its faster of 1 or 2 ranks", measure: "ddp", workload: bestRankCount},
 	} {
 		row.peer = "torch"
@@ -65,7 +65,7 @@ func (m *publishedResults) headlineTable(t *testing.T, overview []bench.Result) 
 		if !found {
 			t.Fatalf("overview.jsonl has no result for %+v", row)
 		}
-		table += tableRow("Go", row.title, formatQuantity(r.Value, r.Unit), formatQuantity(r.AgainstValue, r.Unit), formatTwoDigits(speedup(r))+"×")
+		table += tableRow("Go", row.title, formatQuantity(r.Value, r.Unit), formatQuantity(r.AgainstValue, r.Unit), formatTwoDigits(r.Ratio)+"×")
 	}
 
 	ours, theirs := m.wholeRunSeconds("shardfeed"), m.wholeRunSeconds(m.tunedPyTorch(headlineRecipe))

@@ -55,8 +55,7 @@ func compareBestRankCounts(results []bench.Result) (best bench.Result, found boo
 // isThroughput reports whether a higher value of r is better. The other results in the overview's table are times.
 func isThroughput(r bench.Result) bool { return strings.HasSuffix(r.Unit, "/s") }
 
-// speedup returns the ratio of the two values in a row of the overview. Unlike r.Ratio, which is a median over rounds,
-// it agrees with the row's cells and with the lengths of its bars.
+// speedup returns the ratio of the two values of r, for a comparison whose results come from different rounds.
 func speedup(r bench.Result) float64 {
 	if isThroughput(r) {
 		return r.Value / r.AgainstValue
@@ -105,7 +104,6 @@ func printOverview(w io.Writer, results []bench.Result) error {
 			continue
 		}
 		r := entry.result
-		r.Ratio = speedup(r)
 		ratio := "no ratio"
 		if hasPrintableRatio(r) {
 			ratio = formatTwoDigits(r.Ratio) + "×"

@@ -54,7 +54,7 @@ func TestOverviewShowsFastestPeerAndMissingRows(t *testing.T) {
 		tokens("torch 2.0, 0 workers", 50), tokens("grain batched 1.0, 2 threads", 200), tokens("spdl 1.0, 1 thread", 25),
 		{Measure: "reshuffle/first", Workload: "1000000 samples", Unit: "µs", Value: 50, Against: "torch 2.0, rank 0", AgainstValue: 2.5e4},
 		{Measure: "reshuffle/first", Workload: "100000000 samples", Unit: "µs", Value: 51, Against: "torch 2.0, rank 0", AgainstValue: 2.5e6},
-		{Measure: "reshuffle/epoch", Workload: "1000000 samples", Unit: "ms", Value: 1, Against: "torch 2.0, rank 0", AgainstValue: 2000},
+		{Measure: "reshuffle/epoch", Workload: "1000000 samples", Unit: "ms", Value: 1, Against: "torch 2.0, rank 0", AgainstValue: 2000, Ratio: 2000},
 	}))
 	for _, want := range []string{
 		"| loader | Rows of 2,048 tokens | 100 samples/s | Grain, batched | 200 samples/s | 0.50× ±5 % |",
