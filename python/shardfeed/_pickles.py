@@ -6,7 +6,7 @@ checkpoints. Every module name that a release has written into a pickle must the
 
 import sys
 
-from ._batches import batch, collate, device
+from ._batches import ahead, batch, collate, device
 from ._data import dataset, files, operations, source
 from ._imaging import report
 from ._loading import loader, position, reader, runner, sampler
@@ -42,6 +42,7 @@ _MOVED = {
 # torch.load(weights_only=True) compares the names in a checkpoint with the current names of the classes and functions
 # that the user has allowed. These objects therefore keep reporting the module under which they were stored.
 _STORED_MODULES: dict[object, str] = {
+    ahead.each: "shardfeed._batches.device",
     batch.Batch: "shardfeed._batch",
     dataset.Dataset: "shardfeed._dataset",
     images.Images: "shardfeed._images",

@@ -117,7 +117,7 @@ def test_close_stops_image_process_and_pinning_thread(data, left, monkeypatch):
     from shardfeed._batches import device
 
     monkeypatch.setattr(device, "_pinned_block", lambda leaf: None)
-    monkeypatch.setattr(device, "_pin_leaf", lambda leaf: leaf)
+    monkeypatch.setattr(device, "pin_leaf", lambda leaf: leaf)
     pinning = Loader(data / "rows", 4)
     pinning._mover = device._pin_ahead
     with pinning, shardfeed.DataLoader(make_image_folder(data), 4) as native:
