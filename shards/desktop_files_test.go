@@ -282,7 +282,7 @@ func TestMetadataThatListsHEICPhotos(t *testing.T) {
 }
 
 // A tree of classes gives the same rows as a directory and as a zip archive, or the archive causes a warning. Without a
-// fault, both are quiet.
+// fault, both are quiet, unless the class "train" has the layout of a split, in which case the directory warns.
 func TestDirectoryAndZipAgreeOrWarn(t *testing.T) {
 	classes := []string{"cat", "Käse", "ソファ", "дуб", "red oak", "train", "bus", "a.b", "x_"}
 	fileNames := []string{"1.jpg", "é.JPG", "_MG_1.jpg", "a (1).jpg", "写真.png", "more/2.jpg"}
@@ -295,12 +295,18 @@ func TestDirectoryAndZipAgreeOrWarn(t *testing.T) {
 			name := top + dir + names[r.IntN(len(names))]
 			files[name] = fakeJPEG(name)
 		}
+		looksLikeSplit := false // photos/train/ contains only the subdirectory more/, which could be a class
 		for _, i := range r.Perm(len(classes))[:3+r.IntN(3)] {
 			dirs = append(dirs, classes[i]+"/")
+			before := len(files)
 			for range 1 + r.IntN(3) {
 				add(classes[i]+"/", fileNames)
 			}
+			if _, isNested := files["photos/train/more/2.jpg"]; classes[i] == "train" {
+				looksLikeSplit = isNested && len(files) == before+1
+			}
 		}
+		imageCount := len(files)
 		for range r.IntN(4) {
 			add(dirs[r.IntN(len(dirs))], harmless)
 		}
@@ -311,7 +317,15 @@ func TestDirectoryAndZipAgreeOrWarn(t *testing.T) {
 		unpacked, unpackedMessage := readLabeled(t, inDirectory(t, files))
 		zipped, message := readLabeled(t, inZip(t, files))
 		isSame := len(zipped) > 0 && slices.Equal(zipped, unpacked)
-		if hasFault && message == "" || !hasFault && (!isSame || message+unpackedMessage != "") {
+		isRight := isSame && message+unpackedMessage == ""
+		switch {
+		case hasFault:
+			isRight = message != ""
+		case looksLikeSplit:
+			isRight = len(zipped) == imageCount && message == "" &&
+				len(unpacked) == 1 && strings.Contains(unpackedMessage, "some files are not read")
+		}
+		if !isRight {
 			t.Errorf("seed %d: %q\nas a directory: %q, %s\nas a zip: %q, %s", seed, slices.Sorted(maps.Keys(files)), unpacked, unpackedMessage, zipped, message)
 		}
 	}
