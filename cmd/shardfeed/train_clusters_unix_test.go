@@ -95,8 +95,9 @@ func TestClusterLaunchers(t *testing.T) {
 				t.Skip("it needs -tags mpi")
 			}
 			host, _ := requireLoopbackHostname(t)
-			// Make each rank believe that it is alone on its machine.
-			return readClusterExample(t, "mpirun.sh", "node0:8,node1:8", "localhost:2", "node0", host, "shardfeed train", "env OMPI_COMM_WORLD_LOCAL_RANK=0 OMPI_COMM_WORLD_LOCAL_SIZE=1 shardfeed train"), openMPIEnv
+			// Make each rank believe that it is alone on its machine. It would then use all cores, and OpenBLAS rounds
+			// differently with more threads.
+			return readClusterExample(t, "mpirun.sh", "node0:8,node1:8", "localhost:2", "node0", host, "shardfeed train", "env OMP_NUM_THREADS=1 OMPI_COMM_WORLD_LOCAL_RANK=0 OMPI_COMM_WORLD_LOCAL_SIZE=1 shardfeed train"), openMPIEnv
 		}},
 		{"MPICH", "PMI_RANK", func(t *testing.T) (script string, env []string) {
 			if portable.Enabled() { // only Linux can identify the job by its launcher's process
