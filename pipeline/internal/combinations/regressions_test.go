@@ -236,3 +236,23 @@ func TestStreamWithOnlyBadRowsEnds(t *testing.T) {
 		t.Errorf("got %v, want an error that says that no sample is readable", err)
 	}
 }
+
+func TestReplacementFitsItsBucketAfterPadding(t *testing.T) {
+	opts := shards.Options{Cache: t.TempDir(), PadMultiple: 4, SkipBad: 1000, Warn: func(string) {}}
+	for limit := 12; limit <= 30; limit++ {
+		data := pipeline.Own("own", customData{leaf: 11, bad: 3}).Bucket(limit, "input_ids")
+		p, err := data.Open(t.Context(), pipeline.Config{GlobalBatch: 1, Options: opts})
+		if err != nil {
+			t.Fatal(err)
+		}
+		for b, err := range p.Epoch(t.Context(), 0, 0) {
+			if err != nil {
+				t.Fatal(err)
+			}
+			if length := b.Column("input_ids").Shape[0]; b.Rows()*length > limit {
+				t.Errorf("a batch has %d rows of %d tokens, want at most %d tokens", b.Rows(), length, limit)
+			}
+		}
+		p.Close()
+	}
+}

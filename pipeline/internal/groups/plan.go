@@ -94,7 +94,8 @@ func (p *Plan) planWindow(ctx context.Context, i int) (g grouping, tokens int, e
 	return g, tokens, nil
 }
 
-// Lengths rereads and returns the length of each document. size is the capacity of one packed row or batch.
+// Lengths rereads and returns the length of each document, as it counts toward size, which is the capacity of one
+// packed row or batch.
 func (p *Plan) Lengths(ctx context.Context) (lengths []float64, size float64, err error) {
 	if p.cfg.Strategy == GivenLengths { // the caller supplies the lengths, which may be fractional
 		lengths, err = p.cfg.Given(ctx)
@@ -102,11 +103,17 @@ func (p *Plan) Lengths(ctx context.Context) (lengths []float64, size float64, er
 	}
 	numDocuments := p.windows[len(p.windows)-1].end
 	tokens, err := p.cfg.Lengths(ctx, 0, numDocuments)
+	if err != nil {
+		return nil, 0, err
+	}
+	if tokens, err = p.cfg.paddedLengths(tokens, 0); err != nil {
+		return nil, 0, err
+	}
 	lengths = make([]float64, len(tokens))
 	for i, n := range tokens {
 		lengths[i] = float64(n)
 	}
-	return lengths, float64(p.cfg.Size), err
+	return lengths, float64(p.cfg.Size), nil
 }
 
 // Units converts the sizes of a dataset's download units from documents to packed rows or batches. A download unit is
