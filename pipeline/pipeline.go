@@ -189,8 +189,12 @@ func (p *Pipeline) setPlanAndCounts(newPlan *samplingPlan, start, saved sampler.
 	if err != nil {
 		return err
 	}
+	previous := p.current.Load()
 	if err := p.setPlan(newPlan); err != nil {
 		return err
+	}
+	if newPlan.sampler.Order.String() != previous.sampler.Order.String() { // the same numbers may now denote other rows
+		p.skipper.failures.forgetStreamSamples()
 	}
 	p.batches.counter.Store(counts.commit())
 	return nil

@@ -3,6 +3,7 @@ package pipeline
 import (
 	"errors"
 	"fmt"
+	"maps"
 	"sync"
 	"sync/atomic"
 
@@ -85,6 +86,13 @@ func (f *failureLog) addBadSample(bad *batch.SampleError) error {
 	}
 	f.report(bad)
 	return nil
+}
+
+// forgetStreamSamples forgets which sample numbers of streams are bad. The bad rows stay counted.
+func (f *failureLog) forgetStreamSamples() {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	maps.DeleteFunc(f.badSamples, func(sample int, _ error) bool { return f.reader.IsFromStream(sample) })
 }
 
 // report passes a newly skipped sample to the pipeline's Skipped callback, or else to that of its source, or else

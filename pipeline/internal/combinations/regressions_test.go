@@ -256,3 +256,14 @@ func TestReplacementFitsItsBucketAfterPadding(t *testing.T) {
 		p.Close()
 	}
 }
+
+// A cursor with another number of lanes gives the stream's sample numbers to other rows.
+func TestResumeForgetsBadSampleNumbersOfStreams(t *testing.T) {
+	root = t.TempDir()
+	writeFiles()
+	c := Case{Data: &Node{Op: "pack", Inputs: []*Node{{Op: "streamshards", Leaf: 9}}}, BadTransform: 2,
+		Launches: []Launch{{}, {Global: 2, Warm: -3}}}
+	if outcome := check(c); outcome != nil {
+		t.Errorf("%+v", outcome)
+	}
+}

@@ -65,9 +65,9 @@ func (h *history) checkRefusedOrSame(other *trial, what string, allowChanges boo
 	other.normalize()
 	other.model(other.Data, false)
 	cfg := other.config(Launch{Workers: 1}, h.global, 0, true)
-	// A cursor identifies custom data only by its size, which with Config.Select is the size of the selection.
-	if isCustom := other.Data.has("own") || other.Data.has("structs"); what == "leaf" && isCustom && cfg.Select != nil &&
-		len(cfg.Select) == len(h.config(Launch{Workers: 1}, h.global, 0, true).Select) {
+	// With Config.Select, a cursor identifies the data only by the size of the selection.
+	selected := h.config(Launch{Workers: 1}, h.global, 0, true).Select
+	if what == "leaf" && selected != nil && len(selected) == len(cfg.Select) {
 		return
 	}
 	cfg.DropLast, cfg.AllowChanges = cfg.DropLast && h.streams, allowChanges
