@@ -31,7 +31,7 @@ var documented = regexp.MustCompile(strings.Join([]string{
 	`there are no tokens to pack`, `documents exceed the packed length`, `are bucketed differently`,
 	`cannot skip a missing or corrupt file in a bucketed dataset`, `too many bad samples \(the limit is 500`, `would exceed the pool's limit`,
 	`cannot change to or from reading only weighted sources`,
-	`no readable samples remain`, `no rows are left to replace them`, `failed to determine the columns of the dataset: sample`,
+	`no readable samples remain`, `no rows are left to replace them`, `is endless and has no later epochs`, `failed to determine the columns of the dataset: sample`,
 }, "|"))
 
 // endIfRefused ends the case if err is not nil. That is a failure unless the manual describes the error.
