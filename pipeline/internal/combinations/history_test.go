@@ -61,7 +61,10 @@ func (h *history) launch(l Launch, final bool) (ended bool) {
 	defer closeRanks(&ranks)
 	l, global, hasChanges := h.resume(l, &ranks)
 	first := ranks[0]
-	if !h.begun || hasChanges || global != h.global {
+	// After a new batch size, a stream may be between two multiples of it. Accumulation then shortens the current epoch
+	// to reach the next one, and skips no rows.
+	mayShortenEpoch := h.streams && h.hasNewBatchSize && l.Accum > 1 && h.last.Accum == 1
+	if !h.begun || hasChanges || global != h.global || mayShortenEpoch {
 		h.renewReference(ranks, l, global, hasChanges)
 	}
 	if !h.begun {
