@@ -3,6 +3,7 @@ package batch
 import (
 	"slices"
 
+	"github.com/shardfeed/shardfeed/internal/base/intmath"
 	"github.com/shardfeed/shardfeed/internal/rows/match"
 )
 
@@ -132,7 +133,7 @@ func realOccurrences(after, realBefore, before int) int {
 	case after%before != 0 && after%realBefore == 0: // only the real rows can have been repeated
 		return after
 	}
-	return (after*realBefore + before - 1) / before
+	return intmath.CeilDiv(after*realBefore, before)
 }
 
 func countSamples(samples []int) map[int]int {

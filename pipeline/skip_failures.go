@@ -113,7 +113,7 @@ func (f *failureLog) numBadRows() int {
 }
 
 // maySkip reports whether the pipeline or one of its sources permits skipping rows.
-func (d *openedDataset) maySkip() bool { return d.cfg.SkipBad > 0 || d.reader.HasOwnSkipBudget(0) }
+func (d *openedDataset) maySkip() bool { return d.cfg.SkipBad > 0 || d.reader.AnyTableMaySkip() }
 
 // addLostShard records a missing or corrupt shard and counts its rows toward Options.SkipBad. If the rows cannot be
 // skipped, it returns an error with advice for the user.

@@ -1,6 +1,10 @@
 package view
 
-import "github.com/shardfeed/shardfeed/shards"
+import (
+	"slices"
+
+	"github.com/shardfeed/shardfeed/shards"
+)
 
 // A SkipBudget identifies a group of rows that share one limit on unreadable rows. A table whose Options.SkipBad exceeds
 // the pipeline's has a budget of its own. All other tables share the pipeline's budget. Budgets are comparable.
@@ -16,14 +20,9 @@ func (t *sourceTable) skipBudget(sharedLimit int) SkipBudget {
 	return SkipBudget{Limit: sharedLimit}
 }
 
-// HasOwnSkipBudget reports whether the Options.SkipBad of some table exceeds sharedLimit, which is the pipeline's.
-func (r *Reader) HasOwnSkipBudget(sharedLimit int) bool {
-	for _, t := range r.tables {
-		if t.opts.SkipBad > sharedLimit {
-			return true
-		}
-	}
-	return false
+// AnyTableMaySkip reports whether the Options.SkipBad of some table permits skipping rows.
+func (r *Reader) AnyTableMaySkip() bool {
+	return slices.ContainsFunc(r.tables, func(t *sourceTable) bool { return t.opts.SkipBad > 0 })
 }
 
 // SampleBudget returns the budget that covers sample. A packed row that may contain documents of several tables belongs

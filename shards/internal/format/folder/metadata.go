@@ -12,7 +12,6 @@ import (
 	"strings"
 
 	"github.com/shardfeed/shardfeed/internal/base/parallel"
-	"github.com/shardfeed/shardfeed/internal/files/clutter"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 	"github.com/shardfeed/shardfeed/shards/internal/format/csv"
 	"github.com/shardfeed/shardfeed/shards/internal/format/json"
@@ -181,7 +180,7 @@ func warnAboutUnreadFiles(ctx context.Context, allFiles, readFiles []source.File
 	for _, f := range readFiles {
 		isRead[f.Name] = true
 	}
-	unread := source.Filter(allFiles, func(f *source.File) bool { return !isRead[f.Name] && clutter.Find(f.Below()).Kind == "" })
+	unread := source.Filter(allFiles, func(f *source.File) bool { return !isRead[f.Name] && !isClutter(f) })
 	for _, f := range unread {
 		counts[format.Ext(f.Name)]++
 	}
