@@ -193,7 +193,7 @@ func (p *Pipeline) setPlanAndCounts(newPlan *samplingPlan, start, saved sampler.
 	if err := p.setPlan(newPlan); err != nil {
 		return err
 	}
-	if newPlan.sampler.Order.String() != previous.sampler.Order.String() { // the same numbers may now denote other rows
+	if newPlan.sampler.Order.String() != previous.sampler.Order.String() { // a new order renumbers the rows of streams
 		p.skipper.failures.forgetStreamSamples()
 	}
 	p.batches.counter.Store(counts.commit())

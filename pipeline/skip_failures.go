@@ -95,8 +95,8 @@ func (f *failureLog) forgetStreamSamples() {
 	maps.DeleteFunc(f.badSamples, func(sample int, _ error) bool { return f.reader.IsFromStream(sample) })
 }
 
-// report passes a newly skipped sample to the pipeline's Skipped callback, or else to that of its source, or else
-// warns about it.
+// report passes a newly skipped sample to a Skipped callback. The pipeline's callback takes precedence over the
+// source's. If neither is set, report warns instead.
 func (f *failureLog) report(bad *batch.SampleError) {
 	skipped := f.cfg.Skipped
 	if source := f.reader.SampleOptions(bad.Sample); skipped == nil && source != nil {

@@ -35,7 +35,7 @@ type Plan struct {
 // Loss is a model of what a power cut destroys.
 type Loss string
 
-// The models. Each keeps whatever was synced.
+// These are the supported models of a power cut. Synced data survives in all of them.
 const (
 	NoLoss Loss = ""
 	// LoseAll is the worst case that POSIX allows: each file and directory returns to its state at its last fsync.

@@ -70,7 +70,7 @@ func FindSecondCopies(files []source.File, base string) []*SecondCopy {
 	return found
 }
 
-// evidence is the reason why a name seems to be that of a copy. The strongest comes first.
+// evidence says why a name looks like a copy's name. Lower values are stronger evidence.
 type evidence int
 
 const (
