@@ -32,10 +32,21 @@ func (p *plan) testWindows() {
 	p.addAfterBuild(step{name: "wine-python", command: python, inputs: allButGoTests, verbose: true}.nightlyOnly())
 }
 
+// The sweeps are the tests of failing disks and of combined features, which try thousands of cases.
+const (
+	sweepTests    = "^Test(FileErrors|PowerCuts|Combinations)$"
+	sweepPackages = "./shards/internal/disksweep ./pipeline/internal/combinations"
+)
+
 // testPortableREADME queues nightly steps that run the README's commands in portable mode.
 func (p *plan) testPortableREADME() {
 	prefix := p.isolationPrefix() + "env SHARDFEED_PORTABLE=1 "
 	train := prefix + "go run ./cmd/shardfeed train" + accuracyCheck
 	p.addAfterBuild(step{name: "portable-train", command: train, inputs: isBuildInput, verbose: true}.nightlyOnly().withPhase(phaseSerialLast))
-	p.addAfterBuild(uncachedGoTest("portable-go", prefix+"go test -vet=off ./...", goInputs("./...")).nightlyOnly().withPhase(phaseSerialLast))
+	test := "go test -vet=off " + p.longTimeout()
+	tests := prefix + test + " -skip " + shellQuote(sweepTests) + " ./..."
+	p.addAfterBuild(uncachedGoTest("portable-go", tests, goInputs("./...")).nightlyOnly().withPhase(phaseSerialLast))
+	// The step "go-skipped" runs all cases of the sweeps, which takes an hour of CPU time. Here, a sample is enough.
+	sweeps := prefix + nightlyVariable + "= " + test + " -run " + shellQuote(sweepTests) + " " + sweepPackages
+	p.addAfterBuild(uncachedGoTest("portable-sweeps", sweeps, goInputs(sweepPackages)).nightlyOnly())
 }

@@ -72,7 +72,7 @@ func (p *plan) rerunSkippedTests() {
 	if p.asNewcomer == "" {
 		return
 	}
-	testCommand := p.isolationPrefix() + p.checkCache + "go test -vet=off"
+	testCommand := p.isolationPrefix() + p.checkCache + "go test -vet=off " + p.longTimeout()
 	var libraryPackages []string
 	for _, pkg := range p.packages {
 		if name := packageDir(pkg.ImportPath); usesLibraries.MatchString(name) {

@@ -124,6 +124,15 @@ const (
 	nightlyVariable = "SHARDFEED_TEST_NIGHTLY"
 )
 
+// longTimeout returns the -timeout flag for a step that runs long Go tests. On 2 cores that other steps share, the disk
+// sweep needs nearly all of the default 10 minutes, and up to an hour with its nightly cases.
+func (p *plan) longTimeout() string {
+	if p.nightlyTests {
+		return "-timeout 2h"
+	}
+	return "-timeout 30m"
+}
+
 // isPostponed reports whether reason is the skip message of a nightly Go test, and this run excludes nightly tests.
 func (p *plan) isPostponed(reason string) bool {
 	return !p.nightlyTests && strings.Contains(reason, nightlyVariable)
