@@ -61,6 +61,33 @@ def test_to(table):
     assert isinstance(batch.copy(), Batch) and torch.equal(batch.copy().samples, batch.samples)
 
 
+@pytest.mark.parametrize("non_blocking", [False, True])
+def test_to_passes_non_blocking_only_to_methods_that_accept_it(non_blocking):
+    class DeviceOnly:
+        def to(self, device):
+            return device
+
+    class Both:
+        def to(self, device, non_blocking):
+            return device, non_blocking
+
+    moved = Batch(one=[DeviceOnly()], both=Both()).to("meta", non_blocking)
+    assert moved == {"one": ["meta"], "both": ("meta", non_blocking)}
+
+
+def test_to_does_not_retry_a_method_that_raises_type_error():
+    calls = []
+
+    class Failing:
+        def to(self, device, **options):
+            calls.append(options)
+            raise TypeError("a bug in the method")
+
+    with pytest.raises(TypeError, match="a bug in the method"):
+        Batch(value=Failing()).to("meta")
+    assert calls == [{"non_blocking": False}]
+
+
 def test_batch_is_a_dict():
     assert Batch({"a": 1}, b=2) == Batch([("a", 1), ("b", 2)]) == {"a": 1, "b": 2}
     assert Batch().samples is None

@@ -1,6 +1,7 @@
 from __future__ import annotations
 
-from typing import Any, Dict, List, Optional, Sequence
+import inspect
+from typing import Any, Callable, Dict, List, Optional, Sequence
 
 from .dropped import DroppedRow
 from .moving import BatchMove
@@ -59,6 +60,26 @@ class Batch(Dict[str, Any]):
 
     def to(self, device: Any, non_blocking: bool = False) -> "Batch":
         """Return a batch with the tensors on the device."""
-        move = BatchMove(device, call_to=lambda value: value.to(device, non_blocking=non_blocking))
+        move = BatchMove(device, call_to=lambda value: _call_to(value, device, non_blocking))
         moved: Batch = move.run(self.copy())
         return moved
+
+
+def _call_to(value: Any, device: Any, non_blocking: bool) -> Any:
+    """Call value.to, and omit non_blocking if that method has no such parameter."""
+    try:
+        return value.to(device, non_blocking=non_blocking)
+    except TypeError:
+        if _may_accept_non_blocking(value.to):  # the error came from within the method
+            raise
+    return value.to(device)
+
+
+def _may_accept_non_blocking(method: Callable[..., Any]) -> bool:
+    try:
+        inspect.signature(method).bind_partial(non_blocking=False)
+    except TypeError:
+        return False
+    except ValueError:  # a built-in method, such as Tensor.to, has no signature
+        pass
+    return True
