@@ -190,7 +190,9 @@ func TestHuggingFaceConfigSelectsFiles(t *testing.T) {
 func TestClassLabelsAreConsistentAcrossSplits(t *testing.T) {
 	const insects = "train/ant/0.png train/bee/0.png train/wasp/0.png val/ant/0.png val/wasp/0.png"
 	checkDiscoveryCases(t, []discoveryCase{
-		{files: insects, message: "has the splits"},
+		// The error must not suggest "*", which reads the split directories as classes.
+		{files: insects, message: `has the splits.*\("all" reads all splits\)$`},
+		{files: insects, split: "all", rows: "0:ant0 1:bee1 2:wasp2 3:ant0 4:wasp2"},
 		{files: insects, path: "val", rows: "3:ant0 4:wasp2"},
 		{files: insects, path: "val*", rows: "3:ant0 4:wasp2"},
 		{files: insects, path: "val/*/*.png", rows: "3:ant0 4:wasp2"},

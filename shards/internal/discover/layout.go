@@ -74,8 +74,8 @@ func (e *SplitError) Error() string {
 			example = fmt.Sprintf(", such as '%s', or choose one", p)
 		}
 	}
-	return fmt.Sprintf("shards: %s has the splits %q; open one of them%s with Options.Split (%q reads every file)",
-		e.Path, names, example, EveryFile)
+	return fmt.Sprintf("shards: %s has the splits %q; open one of them%s with Options.Split (%q reads all splits)",
+		e.Path, names, example, allSplits)
 }
 
 // inferSplits groups files into splits based on their paths relative to dir. If the paths do not clearly indicate
