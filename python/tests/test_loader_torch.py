@@ -67,12 +67,16 @@ def test_to_passes_non_blocking_only_to_methods_that_accept_it(non_blocking):
         def to(self, device):
             return device
 
+    class Forwarding:
+        def to(self, *args, **kwargs):
+            return DeviceOnly().to(*args, **kwargs)
+
     class Both:
         def to(self, device, non_blocking):
             return device, non_blocking
 
-    moved = Batch(one=[DeviceOnly()], both=Both()).to("meta", non_blocking)
-    assert moved == {"one": ["meta"], "both": ("meta", non_blocking)}
+    moved = Batch(one=[DeviceOnly(), Forwarding()], both=Both()).to("meta", non_blocking)
+    assert moved == {"one": ["meta", "meta"], "both": ("meta", non_blocking)}
 
 
 def test_to_does_not_retry_a_method_that_raises_type_error():

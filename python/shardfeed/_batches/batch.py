@@ -1,7 +1,6 @@
 from __future__ import annotations
 
-import inspect
-from typing import Any, Callable, Dict, List, Optional, Sequence
+from typing import Any, Dict, List, Optional, Sequence
 
 from .dropped import DroppedRow
 from .moving import BatchMove
@@ -60,26 +59,17 @@ class Batch(Dict[str, Any]):
 
     def to(self, device: Any, non_blocking: bool = False) -> "Batch":
         """Return a batch with the tensors on the device."""
-        move = BatchMove(device, call_to=lambda value: _call_to(value, device, non_blocking))
+        move = BatchMove(device, call_to=lambda value: _move_with_option(value, device, non_blocking))
         moved: Batch = move.run(self.copy())
         return moved
 
 
-def _call_to(value: Any, device: Any, non_blocking: bool) -> Any:
-    """Call value.to, and omit non_blocking if that method has no such parameter."""
+def _move_with_option(value: Any, device: Any, non_blocking: bool) -> Any:
+    """Call value.to, and omit non_blocking if that method rejects the keyword."""
     try:
         return value.to(device, non_blocking=non_blocking)
-    except TypeError:
-        if _may_accept_non_blocking(value.to):  # the error came from within the method
+    except TypeError as error:
+        # The method's signature doesn't tell, because it may forward **kwargs to a method without that parameter.
+        if "unexpected keyword argument 'non_blocking'" not in str(error):
             raise
     return value.to(device)
-
-
-def _may_accept_non_blocking(method: Callable[..., Any]) -> bool:
-    try:
-        inspect.signature(method).bind_partial(non_blocking=False)
-    except TypeError:
-        return False
-    except ValueError:  # a built-in method, such as Tensor.to, has no signature
-        pass
-    return True
