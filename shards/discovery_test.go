@@ -170,6 +170,8 @@ func TestHuggingFaceConfigSelectsFiles(t *testing.T) {
 		{files: files, texts: card("{config_name: default, data_files: data/*/*}" + small), split: "*", rows: "0 1 3 2"},
 		{files: files, texts: card("{config_name: big, data_dir: data}" + small), config: "small", split: "test", rows: "3"},
 		{files: files, texts: card("{config_name: big, data_dir: data}" + small), message: `configs \["big" "small"\]`},
+		// "all" selects only the split of that name here, so the error must not suggest it for all splits.
+		{files: files, texts: card("{config_name: default, data_files: [{split: all, path: data/x/*}, {split: train, path: data/y/*}]}"), message: `has the splits.*with Options.Split$`},
 		{files: files, texts: card("{config_name: big, data_dir: data}"), config: "tiny", message: `no config "tiny"`},
 		{files: files, texts: card("{config_name: a, data_files: [{split: one, path: '**/a.csv'}, {split: two, path: [data/y/**]}]}"), message: `splits \["one" "two"\]`},
 		{files: files, texts: card("{config_name: a, data_dir: data, names: [m]}"), rows: "0 1", message: `(?s)\["names"\].*ignored.*2 .csv`},
@@ -192,6 +194,7 @@ func TestClassLabelsAreConsistentAcrossSplits(t *testing.T) {
 	checkDiscoveryCases(t, []discoveryCase{
 		// The error must not suggest "*", which reads the split directories as classes.
 		{files: insects, message: `has the splits.*\("all" reads all splits\)$`},
+		{files: "val/ant/0.png val/bee/0.png other/ant/0.png other/bee/0.png", message: "or move the other files into a directory named train$"},
 		{files: insects, split: "all", rows: "0:ant0 1:bee1 2:wasp2 3:ant0 4:wasp2"},
 		{files: insects, path: "val", rows: "3:ant0 4:wasp2"},
 		{files: insects, path: "val*", rows: "3:ant0 4:wasp2"},

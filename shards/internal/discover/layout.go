@@ -74,8 +74,11 @@ func (e *SplitError) Error() string {
 			example = fmt.Sprintf(", such as '%s', or choose one", p)
 		}
 	}
-	return fmt.Sprintf("shards: %s has the splits %q; open one of them%s with Options.Split (%q reads all splits)",
-		e.Path, names, example, allSplits)
+	message := fmt.Sprintf("shards: %s has the splits %q; open one of them%s with Options.Split", e.Path, names, example)
+	if slices.Contains(names, allSplits) { // that value then selects the split of this name
+		return message
+	}
+	return fmt.Sprintf("%s (%q reads all splits)", message, allSplits)
 }
 
 // inferSplits groups files into splits based on their paths relative to dir. If the paths do not clearly indicate
@@ -183,9 +186,13 @@ func (s *search) checkGuess(ctx context.Context, g splitGuess, filePerSample boo
 		}
 		return false, nil
 	case wholeDir && len(g.names) == 1 && g.unassigned != nil && cmp.Or(keywords[g.names[0]], "train") != "train":
+		alternative := fmt.Sprintf("to %q to read all files", EveryFile)
+		if filePerSample { // EveryFile would read the split's directory as a class
+			alternative = "move the other files into a directory named train"
+		}
 		return false, fault.Optionf("shards: dataset %s has both a %q split and files that belong to no split, such "+
-			"as %s; set Options.Split to %[2]q to read only that split, or to %[4]q to read all files",
-			s.path, g.names[0], g.unassigned[0], EveryFile)
+			"as %s; set Options.Split to %[2]q to read only that split, or %[4]s",
+			s.path, g.names[0], g.unassigned[0], alternative)
 	}
 	return true, nil
 }
