@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 
 	"github.com/shardfeed/shardfeed/batch"
@@ -265,5 +266,30 @@ func TestResumeForgetsBadSampleNumbersOfStreams(t *testing.T) {
 		Launches: []Launch{{}, {Global: 2, Warm: -3}}}
 	if outcome := check(c); outcome != nil {
 		t.Errorf("%+v", outcome)
+	}
+}
+
+// A cursor that renumbers a stream's rows leaves the numbers of a mixture's other sources as they are.
+func TestResumeCountsBadRowsOfOtherSourcesOnce(t *testing.T) {
+	dir := filepath.Join(t.TempDir(), "table")
+	writeShards(dir, []doc{document(100), document(101), document(102), document(103)}, 1)
+	stream := pipeline.Stream(dir, pipeline.Streaming{})
+	data := pipeline.Mix([]pipeline.Dataset{stream, pipeline.Own("own", customData{leaf: 11, bad: 3})}, []float64{1, 1}, 400)
+	var numSkipped atomic.Int64
+	opts := shards.Options{Cache: t.TempDir(), SkipBad: 1000, Warn: func(string) {}, Skipped: func(error) { numSkipped.Add(1) }}
+	opts.Columns = []string{"id", "input_ids"}
+	saver, err := data.Open(t.Context(), pipeline.Config{GlobalBatch: 8, Options: opts})
+	must(err)
+	defer saver.Close()
+
+	p := openForTest(t, data, pipeline.Config{Options: opts})
+	_, err = countRows(p)
+	must(err)
+	before := numSkipped.Load()
+	for _, err := range p.From(t.Context(), saver.Cursor(batch.Step{}), 1) {
+		must(err)
+	}
+	if after := numSkipped.Load(); before == 0 || after != before {
+		t.Errorf("%d rows were skipped before Resume and %d after it, want equal numbers above 0", before, after)
 	}
 }

@@ -94,8 +94,8 @@ func (p *Plan) planWindow(ctx context.Context, i int) (g grouping, tokens int, e
 	return g, tokens, nil
 }
 
-// Lengths rereads and returns the length of each document, as it counts toward size, which is the capacity of one
-// packed row or batch.
+// Lengths rereads and returns the length of each document, including the padding that a bucket adds. size is the
+// capacity of one packed row or batch.
 func (p *Plan) Lengths(ctx context.Context) (lengths []float64, size float64, err error) {
 	if p.cfg.Strategy == GivenLengths { // the caller supplies the lengths, which may be fractional
 		lengths, err = p.cfg.Given(ctx)

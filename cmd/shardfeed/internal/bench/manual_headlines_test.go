@@ -71,7 +71,7 @@ func (m *publishedResults) headlineTable(t *testing.T, overview []bench.Result) 
 	ours, theirs := m.wholeRunSeconds("shardfeed"), m.wholeRunSeconds(m.tunedPyTorch(headlineRecipe))
 	title := fmt.Sprintf("Running %d simulated steps of %.0f ms on an `ImageFolder` over sshfs, against PyTorch's best worker count",
 		headlineSteps, 1000*headlineStepSeconds)
-	table += tableRow("Python", title, formatTwoDigits(ours)+" s", formatTwoDigits(theirs)+" s", formatTwoDigits(theirs/ours)+"×")
+	table += tableRow("Python", title, formatTwoDigits(ours)+" s", formatTwoDigits(theirs)+" s", formatTwoDigits(m.wholeRunSpeedup())+"×")
 
 	images, otherData := m.speedups(t)
 	return table + fmt.Sprintf("\nIn Python, the `DataLoader`'s median speedup over PyTorch's is %s× on %d image workloads, "+

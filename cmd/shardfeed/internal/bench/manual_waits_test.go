@@ -93,11 +93,23 @@ func (m *publishedResults) wholeRunSeconds(system string) float64 {
 	return medianOf(m.metric(headlineRecipe, "lost").values(system)) + headlineSteps*headlineStepSeconds
 }
 
+// wholeRunSpeedup returns the median of the rounds' ratios of tuned PyTorch's whole run to shardfeed's.
+func (m *publishedResults) wholeRunSpeedup() float64 {
+	const stepSeconds = headlineSteps * headlineStepSeconds
+	waits := m.metric(headlineRecipe, "lost")
+	theirs := waits.values(m.tunedPyTorch(headlineRecipe))
+	var ratios []float64
+	for round, ours := range waits.values("shardfeed") {
+		ratios = append(ratios, (theirs[round]+stepSeconds)/(ours+stepSeconds))
+	}
+	return medianOf(ratios)
+}
+
 func (m *publishedResults) wholeRunSentence() string {
 	ours, pyTorch := m.wholeRunSeconds("shardfeed"), m.wholeRunSeconds(m.tunedPyTorch(headlineRecipe))
 	return fmt.Sprintf("A ratio of waits is not a speedup: with its steps, the whole run of `ImageFolder` on sshfs takes "+
 		"%.1f s with shardfeed, %.1f s with tuned PyTorch (a speedup of %s×), and %.1f s with Grain.\n",
-		ours, pyTorch, formatTwoDigits(pyTorch/ours), m.wholeRunSeconds("Grain"))
+		ours, pyTorch, formatTwoDigits(m.wholeRunSpeedup()), m.wholeRunSeconds("Grain"))
 }
 
 // memorySentences summarizes the memory that each loader added in the slow-storage benchmarks.
