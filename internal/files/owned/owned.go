@@ -82,12 +82,25 @@ func (c Contents) Remove() error {
 		return err
 	}
 	for _, dir := range slices.Backward(c.dirs) {
-		// ErrExist means that the directory is not empty.
-		if err := os.Remove(dir); err != nil && !errors.Is(err, fs.ErrNotExist) && !errors.Is(err, fs.ErrExist) {
+		if err := removeIfEmpty(dir); err != nil {
 			return err
 		}
 	}
 	return nil
+}
+
+// removeIfEmpty removes dir, unless it is missing or contains something.
+func removeIfEmpty(dir string) error {
+	err := os.Remove(dir)
+	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, fs.ErrExist) { // ErrExist means that the directory is not empty
+		return nil
+	}
+	if disk.MayBeInUse(err) { // Windows reports this for a directory that someone is listing, even if it is not empty
+		if entries, _ := os.ReadDir(dir); len(entries) > 0 {
+			return nil
+		}
+	}
+	return err
 }
 
 // Vacate removes dir, so that it can be recreated. Files that do not match the layout are preserved in a sibling
