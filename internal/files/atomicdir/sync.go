@@ -6,9 +6,11 @@ import (
 	"os"
 	"path/filepath"
 	"runtime"
+	"strings"
 	"syscall"
 
 	"github.com/shardfeed/shardfeed/internal/base/fault"
+	"github.com/shardfeed/shardfeed/internal/files/slashpath"
 )
 
 // ErrNotSynced matches the errors of [SyncDir]. The change that was to be synced is visible, but a power cut may undo it,
@@ -42,8 +44,13 @@ func SyncDir(name string) error {
 
 // MkdirAll is like os.MkdirAll, but the new directories survive a power cut.
 func MkdirAll(dir string) error {
-	dir = filepath.Clean(dir)
-	parent := filepath.Dir(dir)
+	// Errors keep the caller's kind of slashes, which Clean and Dir would change on Windows.
+	clean, parentOf := slashpath.Clean, slashpath.Dir
+	if strings.ContainsRune(dir, filepath.Separator) {
+		clean, parentOf = filepath.Clean, filepath.Dir
+	}
+	dir = clean(dir)
+	parent := parentOf(dir)
 	switch info, err := os.Stat(dir); {
 	case err == nil && info.IsDir():
 		return nil
