@@ -18,8 +18,12 @@ func (p *plan) testWindows() {
 	}
 
 	const forWindows, underWine = "env GOOS=windows CGO_ENABLED=0 ", ` -exec "$PWD/.ci/wine/run" `
-	tests := prefix + forWindows + "go test -short -timeout 40m" + underWine + "./..."
-	p.addAfterBuild(uncachedGoTest("wine-tests", tests, goInputs("./...")).nightlyOnly())
+	test := prefix + forWindows + "go test -short -timeout 40m" + underWine
+	// Windows doesn't report how long a thread has waited for a core, so this test needs an idle machine there.
+	const adviceTest = "TestBottleneckAdviceForCPUBoundWorkers"
+	p.addAfterBuild(uncachedGoTest("wine-tests", test+"-skip "+adviceTest+" ./...", goInputs("./...")).nightlyOnly())
+	advice := uncachedGoTest("wine-advice", test+"-run "+adviceTest+" ./pipeline", goInputs("./pipeline"))
+	p.addAfterBuild(advice.nightlyOnly().withPhase(phaseSerialLast))
 	// Wine has no Go toolchain to download MNIST with, so the program looks in Linux's module cache.
 	train := prefix + forWindows + `GOMODCACHE="$(go env GOMODCACHE)" go run` + underWine + "./cmd/shardfeed train" + accuracyCheck
 	p.addAfterBuild(step{name: "wine-train", command: train, inputs: isBuildInput, verbose: true}.nightlyOnly())

@@ -7,12 +7,14 @@ import (
 	"testing"
 
 	"github.com/shardfeed/shardfeed/internal/testsupport/long"
+	"github.com/shardfeed/shardfeed/internal/testsupport/needs"
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 	"github.com/shardfeed/shardfeed/shards/internal/source/sourcetest"
 )
 
 func TestNoCloudBuildExcludesCloudSDKs(t *testing.T) {
 	long.Test(t)
+	needs.Program(t, "go")
 	const module = "github.com/shardfeed/shardfeed/"
 	cloud := regexp.MustCompile(`(?im)^(github\.com/(aws|azure|azuread)|cloud\.google\.com|golang\.org/x/oauth2)\b.*$`)
 	for tags, want := range map[string]bool{"": true, "nocloud": false} {
