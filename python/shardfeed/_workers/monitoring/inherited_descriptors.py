@@ -15,6 +15,8 @@ from collections.abc import Iterable
 from contextlib import suppress
 from itertools import islice
 
+from ..._base.system import is_linux
+
 _DIRECTORY = "/proc/self/fd"
 _FILES_PER_WAIT = 32  # each file costs two system calls, so larger sets are checked in rotation
 
@@ -54,8 +56,10 @@ def _read_only_files() -> dict[int, os.stat_result]:
     """Return the stat results of the non-empty regular files that are open read-only, keyed by file descriptor."""
     import fcntl
 
+    if not is_linux() or not os.access(_DIRECTORY, os.R_OK):
+        return {}
     files = {}
-    for descriptor in map(int, os.listdir(_DIRECTORY) if os.access(_DIRECTORY, os.R_OK) else ()):
+    for descriptor in map(int, os.listdir(_DIRECTORY)):
         with suppress(OSError):  # the listing's own descriptor is closed already
             info = os.fstat(descriptor)
             has_data = stat.S_ISREG(info.st_mode) and info.st_size > 0  # the size excludes files in /proc
