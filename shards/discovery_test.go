@@ -195,7 +195,7 @@ func TestClassLabelsAreConsistentAcrossSplits(t *testing.T) {
 		// The error must not suggest "*", which reads the split directories as classes.
 		{files: insects, message: `has the splits.*\("all" reads all splits\)$`},
 		{files: "val/ant/0.png val/bee/0.png other/ant/0.png other/bee/0.png", message: "or move the other files into a directory named train$"},
-		{files: insects, split: "all", rows: "0:ant0 1:bee1 2:wasp2 3:ant0 4:wasp2"},
+		{files: insects, split: "all", rows: "0:ant0 3:ant0 1:bee1 2:wasp2 4:wasp2"},
 		{files: insects, path: "val", rows: "3:ant0 4:wasp2"},
 		{files: insects, path: "val*", rows: "3:ant0 4:wasp2"},
 		{files: insects, path: "val/*/*.png", rows: "3:ant0 4:wasp2"},
