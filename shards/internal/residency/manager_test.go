@@ -108,6 +108,9 @@ func runRank(t *testing.T, f *fakeTable, order order, r *rand.Rand) {
 		return r.IntN(n)
 	}
 	someTime := func(most int) time.Duration { return time.Duration(random(most)) * time.Millisecond }
+	// While a table waits for space, another may unmap a chunk for it and prefetch that chunk again, until a slow load
+	// ends. If that took no time, synctest's clock would never reach the end of the slow load.
+	f.mapTime = 100 * time.Microsecond
 	errFlaky := errors.New("the download failed")
 	f.decode = func(context.Context, int) error {
 		time.Sleep(someTime(30))
