@@ -56,8 +56,6 @@ type fakeTable struct {
 	close  func()
 	size   int64                                      // size of a decoded chunk
 	decode func(ctx context.Context, chunk int) error // simulates decoding; may block or fail
-	// mapTime is how long it takes to load a chunk that is already decoded.
-	mapTime time.Duration
 
 	mapped       map[string]bool
 	inUse        map[int]int // number of readers of each chunk
@@ -201,8 +199,6 @@ func (f *fakeTable) Load(ctx context.Context, i int, _ int64) (*Mapping, error) 
 		if err := f.decode(ctx, i); err != nil {
 			return nil, err
 		}
-	} else {
-		time.Sleep(f.mapTime)
 	}
 	c.withLock(func() {
 		if c.onDisk[dir] == 0 {

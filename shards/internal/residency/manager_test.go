@@ -108,9 +108,6 @@ func runRank(t *testing.T, f *fakeTable, order order, r *rand.Rand) {
 		return r.IntN(n)
 	}
 	someTime := func(most int) time.Duration { return time.Duration(random(most)) * time.Millisecond }
-	// While a table waits for space, another may unmap a chunk for it and prefetch that chunk again, until a slow load
-	// ends. If that took no time, synctest's clock would never reach the end of the slow load.
-	f.mapTime = 100 * time.Microsecond
 	errFlaky := errors.New("the download failed")
 	f.decode = func(context.Context, int) error {
 		time.Sleep(someTime(30))
@@ -474,6 +471,39 @@ func TestIdleTableFreesSpaceForOtherTables(t *testing.T) {
 		checkChunks(t, "of the idle table", idle.cachedChunks(), 1, 2) // chunk 1 is the current one, and chunk 2 is needed next
 		if idle.m.combined.Load() != nil || len(c.allWarnings()) > 0 {
 			t.Errorf("the whole table is %v, and the warnings are %q", idle.m.combined.Load(), c.allWarnings())
+		}
+	})
+}
+
+// A chunk that a table has evicted for a blocked reader stays on disk while another rank has it open. The table must not
+// prefetch it again, since the chunk could then not be deleted when that rank releases it.
+func TestEvictedChunkIsNotPrefetchedWhileReaderWaits(t *testing.T) {
+	runWithCache(t, 2, func(t *testing.T, c *fakeCache) {
+		f, peer := c.open("data", 3), c.open("data", 3)
+		// Within one pipeline, nothing is prefetched while a table waits for its first step.
+		other := c.open("other", 2, func(cfg *Config) { cfg.Pipeline = new(Pipeline) })
+		releaseInPeer := peer.hold(1)
+		order := fixedOrder(2, 60, 0, 1)
+		f.mustFollow(order)
+		defer f.hold(0)()
+		for step := range order(0, 0) {
+			if f.mustRead(step); step.Index == 40 {
+				break
+			}
+		}
+		time.Sleep(time.Second)
+		c.withLock(func() { checkChunks(t, "loaded before the reader waits", f.loads, 0, 1) })
+
+		result := other.startRead(t.Context(), 0)
+		time.Sleep(time.Second)
+		c.withLock(func() { checkChunks(t, "loaded after it has waited", f.loads, 0, 1) })
+		releaseInPeer()
+		if err := <-result; err != nil {
+			t.Error(err)
+		}
+		checkChunks(t, "left in the cache", f.cachedChunks(), 0)
+		if warnings := c.allWarnings(); len(warnings) > 0 {
+			t.Errorf("the warnings are %q, want none", warnings)
 		}
 	})
 }

@@ -222,9 +222,12 @@ func (m *manager) tryAcquirePrefetchSlot(numPrefetched, i int) bool {
 }
 
 // startPrefetch reserves cache space for chunk i, and starts loading it. The caller must hold a concurrency slot. If
-// there is not enough space, startPrefetch releases the slot and returns false.
+// there is not enough space, or another table needs space more urgently, startPrefetch releases the slot and returns
+// false.
 func (m *manager) startPrefetch(i int, urgency cachedir.Urgency, keepUntil int) bool {
-	if !m.reserve([]int{i}, urgency, keepUntil) {
+	// Reserving a chunk that is still on disk always succeeds. Without the first condition, ranks that share a chunk
+	// would take turns to evict and prefetch it, and it would never be deleted for the table that needs its space.
+	if m.Account.Demand().Urgency > urgency || !m.reserve([]int{i}, urgency, keepUntil) {
 		m.Pipeline.releaseSlot(m, forPrefetch)
 		return false
 	}
