@@ -59,5 +59,6 @@ func (p *plan) testArm64Stack() {
 		p.skip("Python on arm64", "it needs Debian 12 with qemu-user and gcc-aarch64-linux-gnu")
 		return
 	}
-	p.addAfterBuild(step{name: "arm64-stack", command: ".ci/arm64", inputs: allButGoTests, verbose: true}.nightlyOnly().withPhase(phaseSerialLast))
+	// This step downloads packages, so it has no network namespace.
+	p.addAfterBuild(step{name: "arm64-stack", command: p.inMemory + ".ci/arm64", inputs: allButGoTests, verbose: true}.nightlyOnly())
 }
