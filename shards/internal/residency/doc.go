@@ -37,6 +37,8 @@
 //	Waiting  a reader is blocked          prefetched chunks too, except those for the next 8 steps
 //	Starved  the reader is still blocked  all chunks that are not being read
 //
+// A table does not prefetch while another table's request is more urgent than the prefetch.
+//
 // A reader never waits for space forever. If nothing is left to evict, or no space is freed for 10 seconds (5 minutes
 // while other tables are loading), it exceeds the budget with a warning.
 //

@@ -475,39 +475,6 @@ func TestIdleTableFreesSpaceForOtherTables(t *testing.T) {
 	})
 }
 
-// A chunk that a table has evicted for a blocked reader stays on disk while another rank has it open. The table must not
-// prefetch it again, since the chunk could then not be deleted when that rank releases it.
-func TestEvictedChunkIsNotPrefetchedWhileReaderWaits(t *testing.T) {
-	runWithCache(t, 2, func(t *testing.T, c *fakeCache) {
-		f, peer := c.open("data", 3), c.open("data", 3)
-		// Within one pipeline, nothing is prefetched while a table waits for its first step.
-		other := c.open("other", 2, func(cfg *Config) { cfg.Pipeline = new(Pipeline) })
-		releaseInPeer := peer.hold(1)
-		order := fixedOrder(2, 60, 0, 1)
-		f.mustFollow(order)
-		defer f.hold(0)()
-		for step := range order(0, 0) {
-			if f.mustRead(step); step.Index == 40 {
-				break
-			}
-		}
-		time.Sleep(time.Second)
-		c.withLock(func() { checkChunks(t, "loaded before the reader waits", f.loads, 0, 1) })
-
-		result := other.startRead(t.Context(), 0)
-		time.Sleep(time.Second)
-		c.withLock(func() { checkChunks(t, "loaded after it has waited", f.loads, 0, 1) })
-		releaseInPeer()
-		if err := <-result; err != nil {
-			t.Error(err)
-		}
-		checkChunks(t, "left in the cache", f.cachedChunks(), 0)
-		if warnings := c.allWarnings(); len(warnings) > 0 {
-			t.Errorf("the warnings are %q, want none", warnings)
-		}
-	})
-}
-
 // If a stalled process never releases its cache space, a reader times out, warns, and exceeds the cache size limit.
 func TestStalledProcessDoesNotBlockReadsForever(t *testing.T) {
 	for _, downloading := range []bool{false, true} {

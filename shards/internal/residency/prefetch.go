@@ -126,7 +126,7 @@ func (m *manager) recordMiss(chunks []int) {
 }
 
 // prefetch starts loading the chunks that are needed next, and sets the step at which readers should wake the manager
-// again. It returns false if it ran out of cache space.
+// again. It returns false if it could not get cache space.
 func (m *manager) prefetch() (hadSpace bool) {
 	s := &m.schedule
 	switch {
@@ -169,7 +169,7 @@ func (m *manager) shouldRetryPrefetch() bool {
 }
 
 // prefetchSchedule prefetches chunks in the order in which they are needed. It loads enough to keep this table's
-// share of the workers busy, or to supply all chunks of one step. It returns false if it ran out of cache space.
+// share of the workers busy, or to supply all chunks of one step. It returns false if it could not get cache space.
 func (m *manager) prefetchSchedule() (hadSpace bool) {
 	workers := m.Workers / int(m.Pipeline.activeTables.Load())
 	for m.jobs < m.Workers && len(m.prefetched) < max(1, workers, m.maxChunksPerStep) {
@@ -225,9 +225,13 @@ func (m *manager) tryAcquirePrefetchSlot(numPrefetched, i int) bool {
 // there is not enough space, or another table needs space more urgently, startPrefetch releases the slot and returns
 // false.
 func (m *manager) startPrefetch(i int, urgency cachedir.Urgency, keepUntil int) bool {
-	// Reserving a chunk that is still on disk always succeeds. Without the first condition, ranks that share a chunk
+	// Reserving a chunk that is still on disk always succeeds. So a prefetch must yield, or ranks that share a chunk
 	// would take turns to evict and prefetch it, and it would never be deleted for the table that needs its space.
-	if m.Account.Demand().Urgency > urgency || !m.reserve([]int{i}, urgency, keepUntil) {
+	mustYield := m.Account.Demand().Urgency > urgency
+	if mustYield {
+		m.Account.Withdraw() // a canceled reader may have left its request for space
+	}
+	if mustYield || !m.reserve([]int{i}, urgency, keepUntil) {
 		m.Pipeline.releaseSlot(m, forPrefetch)
 		return false
 	}
