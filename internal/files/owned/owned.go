@@ -82,7 +82,7 @@ func (c Contents) Remove() error {
 		return err
 	}
 	for _, dir := range slices.Backward(c.dirs) {
-		if err := removeIfEmpty(dir); err != nil {
+		if err := disk.RetryWhileInUse(func() error { return removeIfEmpty(dir) }); err != nil {
 			return err
 		}
 	}

@@ -33,3 +33,10 @@ func TestRemoveKeepsOpenDirectoryWithForeignFile(t *testing.T) {
 		t.Errorf("the foreign file was not kept: %v", err)
 	}
 }
+
+func TestRemoveReportsDirectoryThatCannotBeRemoved(t *testing.T) {
+	unremovable := Contents{dirs: []string{filepath.Join(t.TempDir(), "invalid\x00name")}}
+	if err := unremovable.Remove(); err == nil {
+		t.Error("Remove has succeeded, want an error")
+	}
+}
