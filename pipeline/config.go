@@ -68,8 +68,8 @@ type Config struct {
 	// DropLast omits the last step of an epoch on all ranks if any rank's batch would be incomplete.
 	DropLast bool
 	// Select restricts the dataset to the given rows: sample i is row Select[i]. nil means all rows. Unlike
-	// [Dataset.Select], it is not recorded in cursors, so Resume detects neither a changed selection nor changed
-	// data, unless the number of selected rows changes. Use it only with [New], or if the selection may be empty.
+	// [Dataset.Select], it is not recorded in cursors, so Resume cannot detect another selection of the same size,
+	// and may not detect changed data. Use it only with [New], or if the selection may be empty.
 	Select []int
 	// AllowChanges lets [Pipeline.Resume] continue a run after the weights, length or sources of a mixture have
 	// changed, or after files were appended between epochs. Each source keeps its position. The option is

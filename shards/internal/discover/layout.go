@@ -75,7 +75,7 @@ func (e *SplitError) Error() string {
 		}
 	}
 	message := fmt.Sprintf("shards: %s has the splits %q; open one of them%s with Options.Split", e.Path, names, example)
-	if slices.Contains(names, allSplits) { // that value then selects the split of this name
+	if slices.Contains(names, allSplits) { // "all" would select only the split named "all"
 		return message
 	}
 	return fmt.Sprintf("%s (%q reads all splits)", message, allSplits)
