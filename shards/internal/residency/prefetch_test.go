@@ -3,6 +3,7 @@ package residency
 import (
 	"context"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/shardfeed/shardfeed/internal/files/cachedir"
@@ -78,7 +79,7 @@ func TestCanceledReaderWithdrawsItsRequestForSpace(t *testing.T) {
 		if err := f.read(ctx, step, func() {}); err == nil {
 			t.Error("the read has succeeded, although the cache is full")
 		}
-		time.Sleep(maxRetryDelay)
+		synctest.Wait()
 		c.withLock(func() {
 			if f.urgency > cachedir.Ahead {
 				t.Errorf("the table still requests space with urgency %d", f.urgency)
