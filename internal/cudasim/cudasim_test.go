@@ -281,3 +281,30 @@ func TestFailAt(t *testing.T) {
 		return false
 	})
 }
+
+// A driver may refuse to pin memory with any error code. Copies from pageable memory are then allowed, until Reset.
+func TestRefusalToPinAllowsPageableCopies(t *testing.T) {
+	if !cudasim.Present() {
+		t.Skip("not on the simulated driver")
+	}
+	copyFromPageableMemory := func(b *gpuFixture) bool {
+		b.do(func(t *cuda.Thread) error { return t.CopyIn(t.Compute(), b.result.Addr, make([]byte, 100)) })
+		return false
+	}
+	const outOfMemory, unknownError = 2, 999
+	for _, code := range []int{outOfMemory, unknownError} {
+		violations := collectViolations(t, func(b *gpuFixture) bool {
+			cudasim.FailAt(1, code)
+			if _, err := b.d.AllocHost(size); err == nil || cudasim.Failed() != "cuMemHostAlloc" {
+				t.Fatalf("code %d: AllocHost returns %v, and the failed call is %q", code, err, cudasim.Failed())
+			}
+			return copyFromPageableMemory(b)
+		})
+		if len(violations) > 0 {
+			t.Errorf("code %d: after the refusal, the driver reports %q", code, violations)
+		}
+		if len(collectViolations(t, copyFromPageableMemory)) == 0 {
+			t.Errorf("code %d: after Reset, the driver still allows pageable copies", code)
+		}
+	}
+}

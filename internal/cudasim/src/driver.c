@@ -155,6 +155,9 @@ void cudasim_reset(void) {
 	pthread_mutex_lock(&text_lock);
 	text_count = 0;
 	pthread_mutex_unlock(&text_lock);
+	pthread_mutex_lock(&lock);
+	has_refused_to_pin = false;
+	pthread_mutex_unlock(&lock);
 }
 
 void cudasim_stats(cudasim_stats_t *out) {

@@ -124,7 +124,7 @@ void observed(void) {
 }
 
 // Once the driver has refused to pin memory, a program has no choice but to copy from pageable memory.
-static bool has_refused_to_pin;
+bool has_refused_to_pin;
 
 static pinned_t *pinned_of(const char *at, size_t bytes) {
 	for (pinned_t *p = pins; p; p = p->next)
@@ -261,7 +261,8 @@ CUresult cuMemHostAlloc(void **out, size_t bytes, unsigned flags) {
 	(void)flags;
 	CUresult result = pin(out, bytes);
 	pthread_mutex_lock(&lock);
-	has_refused_to_pin |= result == CUDA_ERROR_OUT_OF_MEMORY && bytes <= MAX_PINNABLE;
+	bool is_valid_size = bytes > 0 && bytes <= MAX_PINNABLE;
+	has_refused_to_pin |= is_valid_size && result != CUDA_SUCCESS; // drivers refuse with various codes
 	RETURN(result);
 }
 

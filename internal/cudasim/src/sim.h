@@ -147,6 +147,7 @@ unsigned chance(void);
 void trace(const char *name, uint64_t threads); // the lock must be held
 
 // memory.c
+extern bool has_refused_to_pin;
 memory_t *memory_of(uint64_t at, size_t bytes);
 void touch(CUstream s, operation_t *o, uint64_t at, size_t bytes, bool writes);
 void observed(void);
