@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"io/fs"
 	"os"
 	"path/filepath"
 	"time"
@@ -265,6 +266,8 @@ func (p *part) write(ctx context.Context, a output.Attempt, recorded output.Part
 	}
 	p.state.Done = true
 	err = p.saveState()
-	p.isIncomplete = err != nil
+	// Once the record is visible, another process may join the output and remove the directory that was to be synced.
+	// output.Job.Run ignores that error only if it finds this job's output.
+	p.isIncomplete = err != nil && !errors.Is(err, fs.ErrNotExist)
 	return err
 }

@@ -11,6 +11,7 @@ import (
 	"math/rand/v2"
 	"os"
 	"path/filepath"
+	"runtime"
 	"slices"
 	"strings"
 	"sync"
@@ -380,6 +381,45 @@ func TestPartsCanBeWrittenConcurrently(t *testing.T) {
 			p.verifyAndReadShards(t)
 		}
 	})
+}
+
+// As soon as a part is recorded as done, another process may join the output and remove the part's directory, so that
+// syncing the record fails. The write then succeeds, but only if the output is there and belongs to the same job.
+func TestDirectoryIsRemovedWhilePartIsRecordedAsDone(t *testing.T) {
+	if runtime.GOOS == "windows" {
+		t.Skip("Windows neither syncs a directory, nor removes one that is locked")
+	}
+	const parts = 2
+	for name, c := range map[string]struct {
+		outputSeed string // the seed of the job that has finished the output, if any
+		want       error
+	}{
+		"same job":    {"1", nil},
+		"another job": {"2", fs.ErrNotExist},
+		"no output":   {"", fs.ErrNotExist},
+	} {
+		p, joined := newLocalDestination(t), newLocalDestination(t)
+		removeDirectory := func(s status) {
+			if err := os.RemoveAll(s.Dir); err != nil {
+				t.Fatal(err)
+			}
+			if c.outputSeed == "" {
+				return
+			}
+			for part := range parts {
+				fakePython{Job: Job{Part: part, Parts: parts, Fingerprint: fingerprintWithSeed(c.outputSeed)}}.mustRunJob(t, joined.out)
+			}
+			if err := os.Rename(joined.out, p.out); err != nil {
+				t.Fatal(err)
+			}
+		}
+		python := fakePython{Job: Job{Parts: parts, Fingerprint: fingerprintWithSeed("1")}, onStatus: removeDirectory}
+		// Acknowledge the status and send no rows, so that the part's next write is the record that it is done.
+		python.input.WriteString("{}\n{}\n")
+		if err := python.runJob(t, p.out); !errors.Is(err, c.want) {
+			t.Errorf("%s: got %v, want %v", name, err, c.want)
+		}
+	}
 }
 
 func TestNonResumableWriteIsAtomicAndNeverOverwrites(t *testing.T) {
