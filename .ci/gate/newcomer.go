@@ -73,6 +73,11 @@ func (p *plan) rerunSkippedTests() {
 		return
 	}
 	testCommand := p.isolationPrefix() + p.checkCache + "go test -vet=off " + p.longTimeout()
+	if p.nightlyTests {
+		// To cache a result, go test examines each file that the tests have opened. For the nightly combinations,
+		// that takes minutes and gigabytes.
+		testCommand += " -count=1"
+	}
 	var libraryPackages []string
 	for _, pkg := range p.packages {
 		if name := packageDir(pkg.ImportPath); usesLibraries.MatchString(name) {
