@@ -17,10 +17,17 @@ import (
 // so finding it afterwards is no reason to ignore the error.
 var ErrNotSynced = errors.New("the directory was not synced")
 
-// syncError makes an error match ErrNotSynced, without changing its message.
-type syncError struct{ error }
+// ErrRemovedBeforeSync matches the error of [SyncDir] instead, if another process has removed the directory. From
+// [WriteFile], it means that the file was written and visible before that.
+var ErrRemovedBeforeSync = errors.New("the directory was removed before it was synced")
 
-func (e syncError) Unwrap() []error { return []error{e.error, ErrNotSynced} }
+// syncError makes an error match kind, without changing its message.
+type syncError struct {
+	error
+	kind error // ErrNotSynced or ErrRemovedBeforeSync
+}
+
+func (e syncError) Unwrap() []error { return []error{e.error, e.kind} }
 
 // SyncDir writes the directory's entries to disk. It does nothing on a file system that cannot sync a directory, or on
 // Windows, which has no documented call for that.
@@ -36,10 +43,10 @@ func SyncDir(name string) error {
 	switch {
 	case err == nil, errors.Is(err, errors.ErrUnsupported), fault.Is(err, syscall.EINVAL):
 		return nil
-	case errors.Is(err, fs.ErrNotExist): // another process has removed the directory
-		return err
+	case errors.Is(err, fs.ErrNotExist):
+		return syncError{err, ErrRemovedBeforeSync}
 	}
-	return syncError{err}
+	return syncError{err, ErrNotSynced}
 }
 
 // MkdirAll is like os.MkdirAll, but the new directories survive a power cut.

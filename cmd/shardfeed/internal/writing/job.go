@@ -7,11 +7,11 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"io/fs"
 	"os"
 	"path/filepath"
 	"time"
 
+	"github.com/shardfeed/shardfeed/internal/files/atomicdir"
 	"github.com/shardfeed/shardfeed/internal/files/job"
 	"github.com/shardfeed/shardfeed/internal/value/coltype"
 	"github.com/shardfeed/shardfeed/shards/output"
@@ -266,8 +266,8 @@ func (p *part) write(ctx context.Context, a output.Attempt, recorded output.Part
 	}
 	p.state.Done = true
 	err = p.saveState()
-	// Once the record is visible, another process may join the output and remove the directory that was to be synced.
-	// output.Job.Run ignores that error only if it finds this job's output.
-	p.isIncomplete = err != nil && !errors.Is(err, fs.ErrNotExist)
+	// saveState writes the part's record, and then syncs its directory. In between, another process may see the record,
+	// join the output and remove the directory. The rows are stored then, and output.Job.Run finds the output.
+	p.isIncomplete = err != nil && !errors.Is(err, atomicdir.ErrRemovedBeforeSync)
 	return err
 }

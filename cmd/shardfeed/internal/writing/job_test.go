@@ -20,6 +20,7 @@ import (
 	"time"
 
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/files/atomicdir"
 	"github.com/shardfeed/shardfeed/internal/files/disk"
 	"github.com/shardfeed/shardfeed/internal/files/job"
 	"github.com/shardfeed/shardfeed/internal/testsupport/long"
@@ -383,42 +384,44 @@ func TestPartsCanBeWrittenConcurrently(t *testing.T) {
 	})
 }
 
-// As soon as a part is recorded as done, another process may join the output and remove the part's directory, so that
-// syncing the record fails. The write then succeeds, but only if the output is there and belongs to the same job.
-func TestDirectoryIsRemovedWhilePartIsRecordedAsDone(t *testing.T) {
+// attemptWithDone replaces the Done method of an attempt.
+type attemptWithDone struct {
+	output.Attempt
+	done func(note json.RawMessage) error
+}
+
+func (a attemptWithDone) Done(note json.RawMessage) error { return a.done(note) }
+
+// Another process may join the output and remove the work directory while a part records that it is done. If the record
+// was written, the output has the part's rows. Otherwise they came from another attempt, and Python must verify them.
+func TestOutputIsJoinedWhilePartRecordsThatItIsDone(t *testing.T) {
 	if runtime.GOOS == "windows" {
 		t.Skip("Windows neither syncs a directory, nor removes one that is locked")
 	}
-	const parts = 2
-	for name, c := range map[string]struct {
-		outputSeed string // the seed of the job that has finished the output, if any
-		want       error
-	}{
-		"same job":    {"1", nil},
-		"another job": {"2", fs.ErrNotExist},
-		"no output":   {"", fs.ErrNotExist},
-	} {
-		p, joined := newLocalDestination(t), newLocalDestination(t)
-		removeDirectory := func(s status) {
-			if err := os.RemoveAll(s.Dir); err != nil {
-				t.Fatal(err)
+	for _, isRecordWritten := range []bool{true, false} {
+		destination := newLocalDestination(t)
+		python := &fakePython{Job: Job{Version: currentVersion, Parts: 2}, batchSize: 7}
+		p := &part{Job: python.Job, pythonConn: newPythonConn(&python.input, python), out: destination.out}
+		write := func(a output.Attempt, recorded output.Part) error {
+			done := func(note json.RawMessage) error {
+				if err := a.Done(note); err != nil {
+					t.Fatal(err)
+				}
+				fakePython{Job: Job{Part: 1, Parts: 2}}.mustRunJob(t, destination.out)
+				if isRecordWritten {
+					return atomicdir.SyncDir(recorded.Name)
+				}
+				return a.Save(note) // fails to create the record
 			}
-			if c.outputSeed == "" {
-				return
-			}
-			for part := range parts {
-				fakePython{Job: Job{Part: part, Parts: parts, Fingerprint: fingerprintWithSeed(c.outputSeed)}}.mustRunJob(t, joined.out)
-			}
-			if err := os.Rename(joined.out, p.out); err != nil {
-				t.Fatal(err)
-			}
+			return p.write(t.Context(), attemptWithDone{a, done}, recorded)
 		}
-		python := fakePython{Job: Job{Parts: parts, Fingerprint: fingerprintWithSeed("1")}, onStatus: removeDirectory}
-		// Acknowledge the status and send no rows, so that the part's next write is the record that it is done.
-		python.input.WriteString("{}\n{}\n")
-		if err := python.runJob(t, p.out); !errors.Is(err, c.want) {
-			t.Errorf("%s: got %v, want %v", name, err, c.want)
+		if complete, err := p.run(t.Context(), output.Writer{Write: write}, true); !complete || err != nil {
+			t.Fatalf("record written %t: complete is %t and the error is %v", isRecordWritten, complete, err)
 		}
+		if p.isIncomplete == isRecordWritten {
+			t.Errorf("record written %t: isIncomplete is %t", isRecordWritten, p.isIncomplete)
+		}
+		destination.verifyAndReadShards(t)
 	}
 }
 
