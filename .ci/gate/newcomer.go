@@ -74,8 +74,8 @@ func (p *plan) rerunSkippedTests() {
 	}
 	testCommand := p.isolationPrefix() + p.checkCache + "go test -vet=off " + p.longTimeout()
 	if p.nightlyTests {
-		// To cache a result, go test examines each file that the tests have opened. For the nightly combinations,
-		// that takes minutes and gigabytes.
+		// To cache a result, go test examines each file that the tests have opened. For the nightly cases of
+		// TestCombinations, that takes minutes and gigabytes.
 		testCommand += " -count=1"
 	}
 	var libraryPackages []string
@@ -87,8 +87,8 @@ func (p *plan) rerunSkippedTests() {
 	p.addAfterBuild(cachedGoTest("go-libraries", testCommand, strings.Join(libraryPackages, " "), p.packages))
 
 	// The tests to run are known only after the "go" step, which runs in an earlier phase. This step therefore
-	// declares no inputs and always starts. Go's test cache and the per-package records still skip tests that already
-	// passed.
+	// declares no inputs and always starts. Except in nightly runs, Go's test cache and the per-package records still
+	// skip tests that already passed.
 	runSkipped := func(j *job) error {
 		if !p.hasFinished("go") {
 			return errors.New("the step go hasn't ended, so its skipped tests aren't known")

@@ -225,8 +225,9 @@ func (m *manager) tryAcquirePrefetchSlot(numPrefetched, i int) bool {
 // there is not enough space, or another table needs space more urgently, startPrefetch releases the slot and returns
 // false.
 func (m *manager) startPrefetch(i int, urgency cachedir.Urgency, keepUntil int) bool {
-	// Reserving a chunk that is still on disk always succeeds. So a prefetch must yield, or ranks that share a chunk
-	// would take turns to evict and prefetch it, and it would never be deleted for the table that needs its space.
+	// Reserving a chunk that is still on disk always succeeds. So a prefetch must yield to a more urgent request.
+	// Otherwise ranks that share a chunk would take turns to evict and prefetch it, and it would never be deleted for the
+	// table that needs its space.
 	mustYield := m.Account.Demand().Urgency > urgency
 	if mustYield {
 		m.Account.Withdraw() // a canceled reader may have left its request for space
