@@ -6,6 +6,8 @@ import (
 	"os"
 	"path/filepath"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	_ "github.com/shardfeed/shardfeed/internal/testsupport/testenv"
 )
@@ -32,6 +34,27 @@ func TestRemoveKeepsOpenDirectoryWithForeignFile(t *testing.T) {
 	if _, err := os.Stat(foreign); err != nil {
 		t.Errorf("the foreign file was not kept: %v", err)
 	}
+}
+
+// Windows cannot remove an empty directory until the program that lists it has closed it.
+func TestRemoveWaitsUntilEmptyDirectoryIsClosed(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		dir := t.TempDir()
+		listing, err := os.Open(dir)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer listing.Close()
+		// The fake clock advances only while Remove waits to try again.
+		defer time.AfterFunc(time.Second, func() { listing.Close() }).Stop()
+
+		if err := Match("ours").List(dir).Remove(); err != nil {
+			t.Errorf("Remove: %v", err)
+		}
+		if _, err := os.Stat(dir); !errors.Is(err, fs.ErrNotExist) {
+			t.Errorf("the directory was not removed: Stat returned %v", err)
+		}
+	})
 }
 
 func TestRemoveReportsDirectoryThatCannotBeRemoved(t *testing.T) {
