@@ -150,10 +150,12 @@ var mistakes = []struct {
 		})
 		return false
 	}},
-	{"an asynchronous copy from pageable memory", []string{"strict"}, "pageable: cuMemcpyHtoDAsync", func(b *gpuFixture) bool {
-		b.do(func(t *cuda.Thread) error { return t.CopyIn(t.Compute(), b.result.Addr, make([]byte, 100)) })
-		return false
-	}},
+	{"an asynchronous copy from pageable memory", []string{"strict"}, "pageable: cuMemcpyHtoDAsync", copyFromPageableMemory},
+}
+
+func copyFromPageableMemory(b *gpuFixture) (faulted bool) {
+	b.do(func(t *cuda.Thread) error { return t.CopyIn(t.Compute(), b.result.Addr, make([]byte, 100)) })
+	return false
 }
 
 // collectViolations runs f on a freshly reset simulated GPU, and returns the violations that the simulator reports.
@@ -286,10 +288,6 @@ func TestFailAt(t *testing.T) {
 func TestRefusalToPinAllowsPageableCopies(t *testing.T) {
 	if !cudasim.Present() {
 		t.Skip("not on the simulated driver")
-	}
-	copyFromPageableMemory := func(b *gpuFixture) bool {
-		b.do(func(t *cuda.Thread) error { return t.CopyIn(t.Compute(), b.result.Addr, make([]byte, 100)) })
-		return false
 	}
 	const outOfMemory, unknownError = 2, 999
 	for _, code := range []int{outOfMemory, unknownError} {

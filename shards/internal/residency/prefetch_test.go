@@ -12,6 +12,9 @@ import (
 // inOwnPipeline gives a table its own Pipeline. Within one, nothing is prefetched while a table waits for its first step.
 func inOwnPipeline(cfg *Config) { cfg.Pipeline = new(Pipeline) }
 
+// letManagersRun advances the fake clock of synctest by a second, in which the managers load all that they want to.
+func letManagersRun() { time.Sleep(time.Second) }
+
 // stopBeforeSecondChunk reads until chunk 1 is due for prefetching, but is not needed by a step in flight. It keeps
 // chunk 0 in use until release is called.
 func (f *fakeTable) stopBeforeSecondChunk() (release func()) {
@@ -33,11 +36,11 @@ func TestEvictedChunkIsNotPrefetchedWhileReaderWaits(t *testing.T) {
 		f, peer, other := c.open("data", 3), c.open("data", 3), c.open("other", 2, inOwnPipeline)
 		releaseInPeer := peer.hold(1)
 		defer f.stopBeforeSecondChunk()()
-		time.Sleep(time.Second)
+		letManagersRun()
 		c.withLock(func() { checkChunks(t, "loaded before the reader waits", f.loads, 0, 1) })
 
 		result := other.startRead(t.Context(), 0)
-		time.Sleep(time.Second)
+		letManagersRun()
 		c.withLock(func() { checkChunks(t, "loaded after it has waited", f.loads, 0, 1) })
 		releaseInPeer()
 		if err := <-result; err != nil {
@@ -59,7 +62,7 @@ func TestSequentialPrefetchYieldsToOtherTables(t *testing.T) {
 		for i := range 3 {
 			f.mustRead(stepForChunks(i))
 		}
-		time.Sleep(time.Second)
+		letManagersRun()
 		c.withLock(func() { checkChunks(t, "loaded", f.loads, 0, 1, 2) })
 	})
 }
