@@ -15,6 +15,14 @@ func inOwnPipeline(cfg *Config) { cfg.Pipeline = new(Pipeline) }
 // letManagersRun advances the fake clock of synctest by a second, in which the managers load all that they want to.
 func letManagersRun() { time.Sleep(time.Second) }
 
+// requestSpaceForPrefetch leaves a request for space in a full cache, as a scheduled prefetch of chunk 0 would.
+func (f *fakeTable) requestSpaceForPrefetch() {
+	letManagersRun() // a manager withdraws its table's request when it starts
+	if f.Reserve([]cachedir.Claim{{Dir: f.m.Chunks[0].Dir, Bytes: chunkBytes}}, cachedir.Ahead) == 0 {
+		f.cache.t.Fatal("the cache is not full")
+	}
+}
+
 // stopBeforeSecondChunk reads until chunk 1 is due for prefetching, but is not needed by a step in flight. It keeps
 // chunk 0 in use until release is called.
 func (f *fakeTable) stopBeforeSecondChunk() (release func()) {
@@ -58,12 +66,24 @@ func TestSequentialPrefetchYieldsToOtherTables(t *testing.T) {
 	runWithCache(t, 5, func(t *testing.T, c *fakeCache) {
 		f, peer, other := c.open("data", 5), c.open("data", 5), c.open("other", 1)
 		defer peer.hold(0, 1, 2, 3, 4)()
-		other.Reserve([]cachedir.Claim{{Dir: "other/0", Bytes: chunkBytes}}, cachedir.Ahead)
+		other.requestSpaceForPrefetch()
 		for i := range 3 {
 			f.mustRead(stepForChunks(i))
 		}
 		letManagersRun()
 		c.withLock(func() { checkChunks(t, "loaded", f.loads, 0, 1, 2) })
+	})
+}
+
+// A scheduled prefetch is as urgent as that of another table, so it does not yield.
+func TestScheduledPrefetchDoesNotYieldToOtherPrefetch(t *testing.T) {
+	runWithCache(t, 2, func(t *testing.T, c *fakeCache) {
+		f, peer, other := c.open("data", 3), c.open("data", 3), c.open("other", 1, inOwnPipeline)
+		defer peer.hold(0, 1)()
+		other.requestSpaceForPrefetch()
+		defer f.stopBeforeSecondChunk()()
+		letManagersRun()
+		c.withLock(func() { checkChunks(t, "loaded", f.loads, 0, 1) })
 	})
 }
 
