@@ -13,12 +13,12 @@ import (
 	"github.com/shardfeed/shardfeed/internal/files/slashpath"
 )
 
-// ErrNotSynced matches the errors of [SyncDir]. The change that was to be synced is visible, but a power cut may undo it,
-// so finding it afterwards is no reason to ignore the error.
+// ErrNotSynced matches the errors of [SyncDir], unless the directory no longer exists. The change that was to be synced
+// is visible, but a power cut may undo it, so finding it afterwards is no reason to ignore the error.
 var ErrNotSynced = errors.New("the directory was not synced")
 
-// ErrRemovedBeforeSync matches the error of [SyncDir] instead, if another process has removed the directory. From
-// [WriteFile], it means that the file was written and visible before that.
+// ErrRemovedBeforeSync matches the error of [SyncDir] if the directory no longer exists. From [WriteFile], it means
+// that the file was written and visible before another process removed the directory.
 var ErrRemovedBeforeSync = errors.New("the directory was removed before it was synced")
 
 // syncError makes an error match kind, without changing its message.

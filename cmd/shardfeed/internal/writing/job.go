@@ -267,7 +267,8 @@ func (p *part) write(ctx context.Context, a output.Attempt, recorded output.Part
 	p.state.Done = true
 	err = p.saveState()
 	// saveState writes the part's record, and then syncs its directory. In between, another process may see the record,
-	// join the output and remove the directory. The rows are stored then, and output.Job.Run finds the output.
-	p.isIncomplete = err != nil && !errors.Is(err, atomicdir.ErrRemovedBeforeSync)
+	// join the output and remove the directory. output.Job.Run ignores the error only if it finds this job's output.
+	isRecordWritten := err == nil || errors.Is(err, atomicdir.ErrRemovedBeforeSync)
+	p.isIncomplete = !isRecordWritten
 	return err
 }

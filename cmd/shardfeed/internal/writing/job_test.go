@@ -392,36 +392,65 @@ type attemptWithDone struct {
 
 func (a attemptWithDone) Done(note json.RawMessage) error { return a.done(note) }
 
-// Another process may join the output and remove the work directory while a part records that it is done. If the record
-// was written, the output has the part's rows. Otherwise they came from another attempt, and Python must verify them.
-func TestOutputIsJoinedWhilePartRecordsThatItIsDone(t *testing.T) {
+// writeFirstOfTwoParts writes part 0 of a job. Once the part is recorded as done, it calls afterRecord with the part's
+// directory, and takes the result for the error of that record.
+func writeFirstOfTwoParts(t *testing.T, out string, afterRecord func(a output.Attempt, dir string) error) (p *part, complete bool, err error) {
 	if runtime.GOOS == "windows" {
 		t.Skip("Windows neither syncs a directory, nor removes one that is locked")
 	}
+	python := &fakePython{Job: Job{Version: currentVersion, Parts: 2}, batchSize: 7}
+	p = &part{Job: python.Job, pythonConn: newPythonConn(&python.input, python), out: out}
+	write := func(a output.Attempt, recorded output.Part) error {
+		done := func(note json.RawMessage) error {
+			if err := a.Done(note); err != nil {
+				t.Fatal(err)
+			}
+			return afterRecord(a, recorded.Name)
+		}
+		return p.write(t.Context(), attemptWithDone{a, done}, recorded)
+	}
+	complete, err = p.run(t.Context(), output.Writer{Write: write}, true)
+	return p, complete, err
+}
+
+// Another process may join the output and remove the work directory while a part records that it is done. If the record
+// was written, the output has the part's rows. Otherwise they came from another attempt, and Python must verify them.
+func TestOutputIsJoinedWhilePartRecordsThatItIsDone(t *testing.T) {
 	for _, isRecordWritten := range []bool{true, false} {
 		destination := newLocalDestination(t)
-		python := &fakePython{Job: Job{Version: currentVersion, Parts: 2}, batchSize: 7}
-		p := &part{Job: python.Job, pythonConn: newPythonConn(&python.input, python), out: destination.out}
-		write := func(a output.Attempt, recorded output.Part) error {
-			done := func(note json.RawMessage) error {
-				if err := a.Done(note); err != nil {
-					t.Fatal(err)
-				}
-				fakePython{Job: Job{Part: 1, Parts: 2}}.mustRunJob(t, destination.out)
-				if isRecordWritten {
-					return atomicdir.SyncDir(recorded.Name)
-				}
-				return a.Save(note) // fails to create the record
+		p, complete, err := writeFirstOfTwoParts(t, destination.out, func(a output.Attempt, dir string) error {
+			fakePython{Job: Job{Part: 1, Parts: 2}}.mustRunJob(t, destination.out)
+			if isRecordWritten {
+				return atomicdir.SyncDir(dir)
 			}
-			return p.write(t.Context(), attemptWithDone{a, done}, recorded)
-		}
-		if complete, err := p.run(t.Context(), output.Writer{Write: write}, true); !complete || err != nil {
+			return a.Save(nil) // fails to create the record
+		})
+		if !complete || err != nil {
 			t.Fatalf("record written %t: complete is %t and the error is %v", isRecordWritten, complete, err)
 		}
 		if p.isIncomplete == isRecordWritten {
 			t.Errorf("record written %t: isIncomplete is %t", isRecordWritten, p.isIncomplete)
 		}
 		destination.verifyAndReadShards(t)
+	}
+}
+
+// If the work directory is removed although this job's output was not joined, the part's rows are lost.
+func TestWriteFailsIfWorkDirectoryIsRemovedWithoutItsOutput(t *testing.T) {
+	for _, hasOtherOutput := range []bool{false, true} {
+		destination := newLocalDestination(t)
+		_, complete, err := writeFirstOfTwoParts(t, destination.out, func(_ output.Attempt, dir string) error {
+			if err := os.RemoveAll(filepath.Dir(dir)); err != nil {
+				t.Fatal(err)
+			}
+			if hasOtherOutput {
+				fakePython{Job: Job{Parts: 1, Fingerprint: fingerprintWithSeed("other")}}.mustRunJob(t, destination.out)
+			}
+			return atomicdir.SyncDir(dir)
+		})
+		if complete || err == nil {
+			t.Errorf("output of another job %t: complete is %t and the error is %v", hasOtherOutput, complete, err)
+		}
 	}
 }
 
