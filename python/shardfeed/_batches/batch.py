@@ -59,12 +59,12 @@ class Batch(Dict[str, Any]):
 
     def to(self, device: Any, non_blocking: bool = False) -> "Batch":
         """Return a batch with the tensors on the device."""
-        move = BatchMove(device, call_to=lambda value: _move_with_option(value, device, non_blocking))
+        move = BatchMove(device, call_to=lambda value: _to_with_optional_non_blocking(value, device, non_blocking))
         moved: Batch = move.run(self.copy())
         return moved
 
 
-def _move_with_option(value: Any, device: Any, non_blocking: bool) -> Any:
+def _to_with_optional_non_blocking(value: Any, device: Any, non_blocking: bool) -> Any:
     """Call value.to, and omit non_blocking if that method rejects the keyword."""
     try:
         return value.to(device, non_blocking=non_blocking)

@@ -54,10 +54,10 @@ class InheritedDescriptors:
 
 def _read_only_files() -> dict[int, os.stat_result]:
     """Return the stat results of the non-empty regular files that are open read-only, keyed by file descriptor."""
-    import fcntl
-
     if not is_linux() or not os.access(_DIRECTORY, os.R_OK):
         return {}
+    import fcntl
+
     files = {}
     for descriptor in map(int, os.listdir(_DIRECTORY)):
         with suppress(OSError):  # the listing's own descriptor is closed already
