@@ -167,6 +167,9 @@ func newImporter(standard *importer, tags ...string) *importer {
 	c := build.Default
 	c.GOROOT = goRoot()
 	c.GOOS, c.GOARCH, c.BuildTags, c.CgoEnabled = "linux", "amd64", tags, tags != nil
+	// Go 1.27 enables the experiment jsonv2, which turns json.RawMessage into an alias. That breaks no program, but
+	// apidiff would report each use of the type as changed.
+	c.ToolTags = slices.DeleteFunc(slices.Clone(c.ToolTags), func(tag string) bool { return tag == "goexperiment.jsonv2" })
 	return &importer{c, standard, map[string]*types.Package{"unsafe": types.Unsafe}}
 }
 
