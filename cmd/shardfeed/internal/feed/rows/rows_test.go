@@ -63,8 +63,14 @@ func TestRowImagesMatchPipelineBatches(t *testing.T) {
 			}
 		})
 	}
-	if workers.Wait(); r.Stats().Decode <= before {
-		t.Error("Stats doesn't count the decoding")
+	workers.Wait()
+	// On Windows, the clock may not advance while a few small images are decoded.
+	for reads := 0; r.Stats().Decode <= before; reads++ {
+		if reads == 10_000 {
+			t.Fatal("Stats doesn't count the decoding")
+		}
+		_, err := r.Rows(t.Context(), batch.Step{Samples: []int{0, 1}})
+		must(t, err)
 	}
 }
 
