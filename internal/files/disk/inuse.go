@@ -15,9 +15,7 @@ func Remove(name string) error {
 }
 
 // RemoveAll is like os.RemoveAll.
-func RemoveAll(name string) error {
-	return RetryWhileInUse(func() error { return os.RemoveAll(name) })
-}
+func RemoveAll(name string) error { return removeAll(name) }
 
 // Open is like os.Open, for a file that another process may be replacing or trying to delete.
 func Open(name string) (f *os.File, err error) {

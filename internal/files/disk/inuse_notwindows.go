@@ -19,6 +19,8 @@ func RetryWhileInUse(operation func() error) error { return operation() }
 
 func rename(from, to string) error { return os.Rename(from, to) }
 
+func removeAll(name string) error { return os.RemoveAll(name) }
+
 func removeFiles(names []string) error {
 	for _, name := range names {
 		if err := os.Remove(name); err != nil && !errors.Is(err, fs.ErrNotExist) {

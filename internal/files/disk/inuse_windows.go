@@ -24,11 +24,14 @@ func MayBeInUse(err error) bool {
 }
 
 // RetryWhileInUse repeats operation for up to two seconds, while it fails because a file may be in use.
-func RetryWhileInUse(operation func() error) error {
+func RetryWhileInUse(operation func() error) error { return retryWhile(MayBeInUse, operation) }
+
+// retryWhile repeats operation for up to two seconds, while isTransient accepts its error.
+func retryWhile(isTransient func(error) bool, operation func() error) error {
 	began := time.Now()
 	for {
 		err := operation()
-		if !MayBeInUse(err) || time.Since(began) > inUseTimeout {
+		if !isTransient(err) || time.Since(began) > inUseTimeout {
 			return explainInUse(err)
 		}
 		time.Sleep(time.Millisecond + time.Since(began)/8)
@@ -53,6 +56,12 @@ func rename(from, to string) error {
 		}
 		return err
 	})
+}
+
+// removeAll also retries if a directory is not empty, because a deleted file may keep its name until it is closed.
+func removeAll(name string) error {
+	isTransient := func(err error) bool { return MayBeInUse(err) || errors.Is(err, windows.ERROR_DIR_NOT_EMPTY) }
+	return retryWhile(isTransient, func() error { return os.RemoveAll(name) })
 }
 
 // removeFiles first opens all files for deletion. That fails for a file that is being read or written, and keeps

@@ -8,6 +8,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"golang.org/x/sys/windows"
 )
 
 func TestOperationsWaitForOpenFile(t *testing.T) {
@@ -38,4 +40,21 @@ func TestOperationsWaitForOpenFile(t *testing.T) {
 			}
 		})
 	}
+}
+
+// Lock files are opened in a way that allows their deletion. The directory may still not be empty until they are closed.
+func TestRemoveAllWaitsUntilDeletedFileIsClosed(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		dir := t.TempDir()
+		const shareAll = windows.FILE_SHARE_READ | windows.FILE_SHARE_WRITE | windows.FILE_SHARE_DELETE
+		f, err := CreateFile(filepath.Join(dir, "lock"), windows.GENERIC_READ, shareAll, windows.OPEN_ALWAYS)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer f.Close()
+		defer time.AfterFunc(inUseTimeout/2, func() { f.Close() }).Stop()
+		if err := RemoveAll(dir); err != nil {
+			t.Error(err)
+		}
+	})
 }
