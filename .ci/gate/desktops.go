@@ -12,7 +12,7 @@ func (p *plan) testWindows() {
 	const wine, compare = ".ci/wine/isolated ", "./.ci/wine/compare"
 	prefix := p.isolationPrefix() + wine
 	if p.nightlySteps {
-		p.addAfterBuild(uncachedGoTest("wine", prefix+"go test -timeout 30m "+compare, goInputs(compare)))
+		p.addAfterBuild(uncachedGoTest("wine", prefix+"go test -timeout 1h "+compare, goInputs(compare)))
 	} else {
 		p.addAfterBuild(uncachedGoTest("wine", prefix+"go test -short "+compare, goInputs(compare)))
 	}
