@@ -78,6 +78,6 @@
 // itself.
 //
 // Byte-range locks require Linux. On other systems, or if the file cannot be opened, each process keeps a private
-// ledger in memory, and cannot ask the others for space. On macOS, an account then also pins its entry's CACHEDIR.TAG
-// (pin.go). On Windows, mapped files protect their chunk and their entry, because they cannot be deleted.
+// ledger in memory, and cannot ask the others for space. An account then also pins its entry's CACHEDIR.TAG
+// (pin.go). On Windows, mapped files protect their chunk, because they cannot be deleted.
 package cachedir

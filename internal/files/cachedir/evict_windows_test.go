@@ -3,6 +3,7 @@ package cachedir
 import (
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 
 	"github.com/shardfeed/shardfeed/internal/files/mmap"
@@ -31,5 +32,30 @@ func TestMappedChunkStaysWholeAndCounted(t *testing.T) {
 	a.InvalidateUsage()
 	if shortfall := a.Reserve(claims, Starved); shortfall > 0 || ChunkSize(chunk) > 0 {
 		t.Errorf("after it is unmapped, the shortfall is %d, and the chunk has %d bytes", shortfall, ChunkSize(chunk))
+	}
+}
+
+// While a table is being opened, it has an account but no mapped file that would keep its entry from being deleted.
+func TestAccountProtectsEntryWithoutMappedFiles(t *testing.T) {
+	root := t.TempDir()
+	entry := filepath.Join(root, "csv-0000000000000000")
+	addChunk(t, entry, 0, 1)
+	must(t, os.WriteFile(filepath.Join(entry, metadataName), []byte("{}"), 0o666))
+	owner, err := OpenAccount(entry, 0)
+	must(t, err)
+	defer owner.Close()
+	evict := func() {
+		// Another spelling of the root gives the account a ledger of its own, like that of another process.
+		other, err := OpenAccount(filepath.Join(strings.ToUpper(root), "csv-0123456789abcdef"), 1)
+		must(t, err)
+		defer other.Close()
+		other.Reserve(nil, Starved)
+	}
+	if evict(); readFileOrNil(entry, tagName) == nil {
+		t.Fatal("an open entry was evicted")
+	}
+	owner.Close()
+	if evict(); readFileOrNil(entry, tagName) != nil {
+		t.Error("a closed entry was not evicted")
 	}
 }

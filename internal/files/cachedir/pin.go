@@ -1,6 +1,7 @@
 package cachedir
 
 import (
+	"os"
 	"runtime"
 	"sync"
 	"sync/atomic"
@@ -10,9 +11,9 @@ import (
 )
 
 // A pin is a shared lock on a file, which tells evicting processes that the file's chunk or entry is in use. Windows
-// needs no pins, because it refuses to delete a mapped file. There, the open lock file would even keep the evicting
-// process from removing the directory.
-const needsPins = runtime.GOOS != "windows"
+// needs no such locks, because it refuses to delete a file that is open or mapped. There, the open lock file would even
+// keep the evicting process from removing the directory.
+const pinsAreLocks = runtime.GOOS != "windows"
 
 // descriptorPins is the number of file descriptors that pinWithDescriptor keeps open.
 var descriptorPins atomic.Int64
@@ -20,7 +21,7 @@ var descriptorPins atomic.Int64
 // pinWithDescriptor pins the named file until release is called. Such pins may use an eighth of the process's file
 // descriptors. Beyond that, the file is not pinned, and its data stays readable if it is evicted while mapped.
 func pinWithDescriptor(name string) (release func(), ok bool) {
-	if !needsPins {
+	if !pinsAreLocks {
 		return func() {}, true
 	}
 	if descriptorPins.Add(1) > int64(disk.MaxOpen()/8) {
@@ -44,14 +45,27 @@ func (a *Account) pinEntry() {
 	if a.unpinnedTag == "" {
 		return
 	}
-	if release, ok := pinWithDescriptor(a.unpinnedTag); ok {
+	if release, ok := pinTag(a.unpinnedTag); ok {
 		a.unpin, a.unpinnedTag = release, ""
 	}
 }
 
+// pinTag pins an entry's CACHEDIR.TAG until release is called. On Windows it keeps the file open instead, since a table
+// that is being opened has no mapped file yet.
+func pinTag(name string) (release func(), ok bool) {
+	if pinsAreLocks {
+		return pinWithDescriptor(name)
+	}
+	f, err := os.Open(name)
+	if err != nil {
+		return func() {}, false
+	}
+	return func() { f.Close() }, true
+}
+
 // blockPins reports whether the named file is pinned. If it is not, it cannot be pinned until release is called.
 func blockPins(name string) (release func(), pinned bool) {
-	if !needsPins {
+	if !pinsAreLocks {
 		return func() {}, false
 	}
 	return tryFlock(name, filelock.Exclusive)

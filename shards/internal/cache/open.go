@@ -69,8 +69,9 @@ func Open(ctx context.Context, path string, f *format.Format, files []source.Fil
 
 // evictedError indicates that a cache entry was removed before the table being opened could protect it.
 type evictedError struct {
-	dir  string // the entry
-	size int64  // Options.Size
+	dir         string       // the entry
+	size        int64        // Options.Size
+	createEntry func() error // creates dir again
 }
 
 func (evictedError) Error() string {
@@ -86,6 +87,8 @@ func retryIfEvicted(open func() (mapped.Reader, error)) (r mapped.Reader, err er
 		if !ok {
 			break
 		}
+		// On macOS and Windows, an account can protect only an entry that exists. If it cannot be created, open says why.
+		_ = evicted.createEntry()
 		if account, err := cachedir.OpenAccount(evicted.dir, evicted.size); err == nil { // open reports the same error
 			defer account.Close()
 		}
@@ -141,7 +144,7 @@ func (d *dataset) shouldDecodeEagerly(types []format.Column) bool {
 func (d *dataset) openTable(ctx context.Context, opts Options) (_ mapped.Reader, err error) {
 	defer func() {
 		if errors.Is(err, fs.ErrNotExist) && !cachedir.Exists(d.columnsDir()) {
-			err = fmt.Errorf("%w: %w", err, evictedError{d.dir, opts.Size})
+			err = fmt.Errorf("%w: %w", err, evictedError{d.dir, opts.Size, d.createEntry})
 		}
 	}()
 	d.warn(d.meta.Warnings)
