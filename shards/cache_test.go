@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/files/disk"
 	"github.com/shardfeed/shardfeed/internal/testsupport/needs"
 	"github.com/shardfeed/shardfeed/shards"
 )
@@ -157,7 +158,8 @@ func TestOpenSurvivesEvictionOfItsEntry(t *testing.T) {
 		warnings := 0
 		opts.Warn = func(string) { // a chunk's warnings are repeated just before its files are opened
 			if warnings++; warnings == 1 {
-				if err := os.RemoveAll(mustGlob(t, opts.Cache, "csv-*")[0]); err != nil {
+				// On Windows, this removes everything but the tag, which Open keeps open.
+				if err := os.RemoveAll(mustGlob(t, opts.Cache, "csv-*")[0]); err != nil && !disk.MayBeInUse(err) {
 					t.Error(err)
 				}
 			}
