@@ -145,7 +145,8 @@ func Touch(dir string) {
 func (e Entry) isAbandoned() bool { return !e.Complete && time.Since(e.Used) > 24*time.Hour }
 
 // Remove deletes the cache entry, except for files that shardfeed did not create. A process that is reading the entry
-// keeps its open files, and decodes the rest again. Remove fails for a pinned dataset copy.
+// keeps its open files, and decodes the rest again. Remove fails for a pinned dataset copy, and on Windows for any
+// entry that is open.
 func (e Entry) Remove() error {
 	if e.hasKind(copyKind) {
 		release, busy := tryFlock(slashpath.Join(e.Dir, tagName), filelock.Exclusive)

@@ -10,9 +10,9 @@ import (
 	"github.com/shardfeed/shardfeed/internal/files/filelock"
 )
 
-// A pin is a shared lock on a file, which tells evicting processes that the file's chunk or entry is in use. Windows
-// needs no such locks, because it refuses to delete a file that is open or mapped. There, the open lock file would even
-// keep the evicting process from removing the directory.
+// A pin keeps other processes from evicting a chunk or an entry. On Unix, it is a shared lock on a file. Windows refuses
+// to delete a file that is open or mapped, so there a chunk needs no pin, and an entry is pinned by keeping its tag open.
+// Locks would not work there, because an evicting process could not remove a directory while it locks a file in it.
 const pinsAreLocks = runtime.GOOS != "windows"
 
 // descriptorPins is the number of file descriptors that pinWithDescriptor keeps open.

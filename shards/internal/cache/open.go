@@ -87,9 +87,10 @@ func retryIfEvicted(open func() (mapped.Reader, error)) (r mapped.Reader, err er
 		if !ok {
 			break
 		}
-		// On macOS and Windows, an account can protect only an entry that exists. If it cannot be created, open says why.
+		// On macOS and Windows, an account can protect only an entry that exists. If creating the entry or the account
+		// fails, the next attempt reports the same error.
 		_ = evicted.createEntry()
-		if account, err := cachedir.OpenAccount(evicted.dir, evicted.size); err == nil { // open reports the same error
+		if account, err := cachedir.OpenAccount(evicted.dir, evicted.size); err == nil {
 			defer account.Close()
 		}
 	}
