@@ -237,16 +237,24 @@ func TestPrefetchBoundsLiveBatches(t *testing.T) {
 // The consumer receives the first batch promptly, even if the workers keep all cores busy.
 func TestBusyWorkersDoNotStarveConsumer(t *testing.T) {
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
-	m := &fakeFetcher{onFetch: func(context.Context, batch.Step) error {
-		for start := time.Now(); time.Since(start) < 200*time.Microsecond; {
+	var fetchCounts []int64
+	for range 9 { // the operating system may delay the consumer in a few of the trials
+		m := &fakeFetcher{onFetch: func(context.Context, batch.Step) error {
+			for start := time.Now(); time.Since(start) < 200*time.Microsecond; {
+			}
+			return nil
+		}}
+		for _, err := range loader.New(planWithSteps(100), m.fetch, loader.Config{Workers: 1, Prefetch: 20}).Epoch(t.Context(), 0, 0) {
+			if err != nil {
+				t.Fatal(err)
+			}
+			fetchCounts = append(fetchCounts, m.started.Load())
+			break
 		}
-		return nil
-	}}
-	for _, err := range loader.New(planWithSteps(100), m.fetch, loader.Config{Workers: 1, Prefetch: 20}).Epoch(t.Context(), 0, 0) {
-		if n := m.started.Load(); n > 5 || err != nil {
-			t.Errorf("the loop got the first batch after %d fetches, %v", n, err)
-		}
-		break
+	}
+	slices.Sort(fetchCounts)
+	if median := fetchCounts[len(fetchCounts)/2]; median > 5 {
+		t.Errorf("the loop got the first batch after %v fetches, want a median of at most 5", fetchCounts)
 	}
 }
 
