@@ -87,10 +87,10 @@ func retryIfEvicted(open func() (mapped.Reader, error)) (r mapped.Reader, err er
 		if !ok {
 			break
 		}
-		// On macOS and Windows, an account can protect only an entry that exists. If creating the entry or the account
-		// fails, the next attempt reports the same error.
+		// On macOS and Windows, an account can protect only an entry that exists. If the entry cannot be created, the
+		// next attempt reports why.
 		_ = evicted.createEntry()
-		if account, err := cachedir.OpenAccount(evicted.dir, evicted.size); err == nil {
+		if account, err := cachedir.OpenAccount(evicted.dir, evicted.size); err == nil { // the next attempt reports the error
 			defer account.Close()
 		}
 	}
