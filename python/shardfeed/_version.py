@@ -3,4 +3,4 @@
 The command embeds this file and python/version.go parses the last line, so do not change that line's format.
 """
 
-__version__ = "0.12.0"
+__version__ = "0.13.0"

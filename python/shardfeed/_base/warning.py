@@ -1,4 +1,4 @@
-"""Issue warnings that point at the user's line of code."""
+"""Issue warnings that point at the user's line of code, and stop a resume that is known to be wrong."""
 
 from __future__ import annotations
 
@@ -23,7 +23,23 @@ class ResumeWarning(UserWarning):
 
 def is_strict() -> bool:
     """Report whether a ResumeWarning is raised as an error."""
-    return os.environ.get("SHARDFEED_STRICT_RESUME", "0") not in ("", "0")
+    return os.environ.get("SHARDFEED_STRICT_RESUME", "0") not in ("", "0", "accept")
+
+
+def accepts_wrong_resume() -> bool:
+    """Report whether the user has chosen to continue a resume that is known to be wrong."""
+    return os.environ.get("SHARDFEED_STRICT_RESUME") == "accept"
+
+
+def refuse_resume(message: str) -> None:
+    """Raise ValueError for a resume that is known to lose, repeat or change rows.
+
+    `message` states the cause and the fix in whole sentences. If SHARDFEED_STRICT_RESUME is "accept", this function
+    warns and returns instead, so the caller must be able to continue. Use a ResumeWarning if the resume may be right.
+    """
+    if not accepts_wrong_resume():
+        raise ValueError(f"{message} To continue anyway, set SHARDFEED_STRICT_RESUME=accept.")
+    warn(message, ResumeWarning)
 
 
 def warn(message: str, category: type[UserWarning] = UserWarning) -> None:
