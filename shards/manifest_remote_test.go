@@ -1,12 +1,14 @@
 package shards_test
 
 import (
+	"net/http"
 	"os"
 	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
 
+	"github.com/shardfeed/shardfeed/internal/testsupport/freeport"
 	"github.com/shardfeed/shardfeed/internal/testsupport/testserver"
 	"github.com/shardfeed/shardfeed/shards"
 )
@@ -39,7 +41,7 @@ func TestOpeningManifestReadsListedShards(t *testing.T) {
 
 func TestCachedRemoteManifestOpensOffline(t *testing.T) {
 	dir, opts := newRaggedTable(20).write(t, 7, 3), shards.Options{Cache: t.TempDir()}
-	server := testserver.Dir(t, dir)
+	server := testserver.StartOn(t, freeport.Listen(t), http.FileServer(http.Dir(dir)))
 	for range 2 {
 		checkSameContent(t, dir, opts, opts, server.URL+"/index.json")
 		server.Close()

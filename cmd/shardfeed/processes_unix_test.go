@@ -3,105 +3,90 @@
 package main
 
 import (
-	"bytes"
+	"encoding/json"
+	"errors"
 	"fmt"
+	"net"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"regexp"
+	"runtime"
 	"slices"
 	"strconv"
 	"strings"
 	"testing"
 	"time"
 
-	"github.com/shardfeed/shardfeed/internal/platform/portable"
+	"github.com/shardfeed/shardfeed/internal/testsupport/procstate"
+	"github.com/shardfeed/shardfeed/internal/testsupport/timeouts"
 )
 
-// process holds the ID, parent ID and environment of a running process.
+// registryVariable names a directory in which each copy of the test binary describes itself when it starts. This lets
+// a test find the processes of its own run without inspecting any others. The process tree is not enough, because
+// Slurm's ranks and orphaned processes are not descendants of the launcher.
+const registryVariable = "SHARDFEED_TEST_PROCESSES"
+
+// process describes a process of a run that a test has started.
 type process struct {
-	pid, parent int
-	env         map[string]string
+	PID, Parent int
+	Env         map[string]string // the variables that contain its rank and the address of rank 0
 }
 
-// listProcesses returns the running processes, without zombies.
-func listProcesses(t *testing.T) []process {
-	t.Helper()
-	if portable.Enabled() {
-		return listProcessesWithPS(t)
+func init() {
+	dir := os.Getenv(registryVariable)
+	if dir == "" {
+		return
 	}
-	return listProcessesInProc(t)
+	self := process{PID: os.Getpid(), Parent: os.Getppid(), Env: map[string]string{}}
+	for _, name := range []string{"RANK", "OMPI_COMM_WORLD_RANK", "PMI_RANK", "SLURM_PROCID", "SHARDFEED_ADDR"} {
+		self.Env[name] = os.Getenv(name)
+	}
+	text, err := json.Marshal(self)
+	name := filepath.Join(dir, strconv.Itoa(self.PID))
+	if err := errors.Join(err, os.WriteFile(name, text, 0o666), os.Rename(name, name+".json")); err != nil {
+		panic(err)
+	}
 }
 
-// listProcessesWithPS lists this user's processes. ps separates variables by spaces, so a word without "=" is taken
-// to continue the previous value.
-func listProcessesWithPS(t *testing.T) (all []process) {
-	t.Helper()
-	listing, err := exec.Command("ps", "xeww", "-o", "pid=", "-o", "ppid=", "-o", "stat=", "-o", "command=").Output()
+// processRegistry finds the processes that have inherited its variable.
+type processRegistry struct {
+	t   *testing.T
+	dir string
+}
+
+func newProcessRegistry(t *testing.T) processRegistry { return processRegistry{t, t.TempDir()} }
+
+// variable returns the environment entry with which the test must start the run.
+func (r processRegistry) variable() string { return registryVariable + "=" + r.dir }
+
+// running returns the registered processes that have not exited.
+func (r processRegistry) running() (all []process) {
+	r.t.Helper()
+	entries, err := os.ReadDir(r.dir)
 	if err != nil {
-		t.Fatal(err)
+		r.t.Fatal(err)
 	}
-	for line := range strings.Lines(string(listing)) {
-		p, state := process{env: map[string]string{}}, ""
-		if _, err := fmt.Sscan(line, &p.pid, &p.parent, &state); err != nil || state[0] == 'Z' {
-			continue
+	for _, entry := range entries {
+		if filepath.Ext(entry.Name()) != ".json" {
+			continue // the process is still writing the file
 		}
-		variable := ""
-		for word := range strings.FieldsSeq(line) {
-			if name, value, ok := strings.Cut(word, "="); ok {
-				variable, p.env[name] = name, value
-			} else if variable != "" {
-				p.env[variable] += " " + word
-			}
+		var p process
+		text, err := os.ReadFile(filepath.Join(r.dir, entry.Name()))
+		if err := errors.Join(err, json.Unmarshal(text, &p)); err != nil {
+			r.t.Fatal(err)
 		}
-		all = append(all, p)
+		if !procstate.HasExited(p.PID) {
+			all = append(all, p)
+		}
 	}
 	return all
-}
-
-func listProcessesInProc(t *testing.T) (all []process) {
-	t.Helper()
-	dirs, err := filepath.Glob("/proc/[0-9]*")
-	if err != nil {
-		t.Fatal(err)
-	}
-	for _, dir := range dirs {
-		p := process{env: map[string]string{}}
-		p.pid, _ = strconv.Atoi(filepath.Base(dir))
-		stat, err := os.ReadFile(filepath.Join(dir, "stat"))
-		if err != nil {
-			continue // the process has exited
-		}
-		fields := strings.Fields(string(stat[bytes.LastIndexByte(stat, ')')+1:]))
-		if fields[0] == "Z" {
-			continue // a zombie
-		}
-		p.parent, _ = strconv.Atoi(fields[1])
-		environ, _ := os.ReadFile(filepath.Join(dir, "environ"))
-		for v := range strings.SplitSeq(string(environ), "\x00") {
-			name, value, _ := strings.Cut(v, "=")
-			p.env[name] = value
-		}
-		all = append(all, p)
-	}
-	return all
-}
-
-// descendants returns the direct and indirect children of process pid in the given process list.
-func descendants(all []process, pid int) (found []process) {
-	for _, p := range all {
-		if p.parent == pid {
-			found = append(append(found, p), descendants(all, p.pid)...)
-		}
-	}
-	return found
 }
 
 // childPIDs returns the IDs of the direct children of process pid in the given process list.
 func childPIDs(all []process, pid int) (pids []int) {
 	for _, p := range all {
-		if p.parent == pid {
-			pids = append(pids, p.pid)
+		if p.Parent == pid {
+			pids = append(pids, p.PID)
 		}
 	}
 	return pids
@@ -110,7 +95,7 @@ func childPIDs(all []process, pid int) (pids []int) {
 // namedSharedMemory returns the files directly in /dev/shm that the processes have mapped. It finds none on macOS.
 func namedSharedMemory(processes []process) (names []string) {
 	for _, p := range processes {
-		mappings, _ := os.ReadFile(fmt.Sprintf("/proc/%d/maps", p.pid))
+		mappings, _ := os.ReadFile(fmt.Sprintf("/proc/%d/maps", p.PID))
 		names = append(names, regexp.MustCompile(`(?m)/dev/shm/[^/\n]+$`).FindAllString(string(mappings), -1)...)
 	}
 	return names
@@ -130,25 +115,52 @@ func eventually(timeout time.Duration, done func() bool) bool {
 	return true
 }
 
-// waitForExit waits up to timeout for all matching processes to exit. It returns the IDs of those that are still
-// running.
-func waitForExit(t *testing.T, timeout time.Duration, match func(process) bool) (running []int) {
-	t.Helper()
+// waitForExit waits up to timeout for the processes to exit, and returns those that are still running.
+func waitForExit(timeout time.Duration, processes []process) []process {
+	running := slices.Clone(processes)
 	eventually(timeout, func() bool {
-		running = nil
-		for _, p := range listProcesses(t) {
-			if match(p) {
-				running = append(running, p.pid)
-			}
-		}
-		return running == nil
+		running = slices.DeleteFunc(running, func(p process) bool { return procstate.HasExited(p.PID) })
+		return len(running) == 0
 	})
 	return running
 }
 
-// inProcessList returns a predicate that reports whether a process is in list.
-func inProcessList(list []process) func(process) bool {
-	return func(p process) bool {
-		return slices.ContainsFunc(list, func(q process) bool { return q.pid == p.pid })
+// watchListener returns a function that reports whether the socket that now listens on addr, an IPv4 address, is still
+// open. On Linux, it identifies the socket by its inode, because another test may get the port as soon as it is free.
+func watchListener(t *testing.T, addr string) (isOpen func() bool) {
+	t.Helper()
+	_, portText, _ := net.SplitHostPort(addr)
+	port, err := strconv.Atoi(portText)
+	if err != nil {
+		t.Fatalf("invalid address %q: %v", addr, err)
 	}
+	if runtime.GOOS != "linux" {
+		return func() bool {
+			c, err := net.Dial("tcp", addr)
+			if err == nil {
+				c.Close()
+			}
+			return err == nil
+		}
+	}
+	listenerInode := func() string {
+		table, err := os.ReadFile("/proc/net/tcp")
+		if err != nil {
+			t.Fatal(err)
+		}
+		const listening = "0A"
+		for line := range strings.Lines(string(table)) {
+			fields := strings.Fields(line)
+			if address, state := fields[1], fields[3]; state == listening && strings.HasSuffix(address, fmt.Sprintf(":%04X", port)) {
+				return fields[9]
+			}
+		}
+		return ""
+	}
+	var inode string
+	// The table is read in pieces, so a line can be missed while other sockets are opened and closed.
+	if !eventually(timeouts.Hang, func() bool { inode = listenerInode(); return inode != "" }) {
+		t.Fatalf("no socket is listening on %s", addr)
+	}
+	return func() bool { return listenerInode() == inode }
 }

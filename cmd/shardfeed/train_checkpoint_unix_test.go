@@ -28,6 +28,8 @@ func TestTrainLocksOutputDirectories(t *testing.T) {
 	}
 	data, dir, logs := writeSmallDataset(t), t.TempDir(), t.TempDir()
 	cmd := exec.Command("shardfeed", trainArgs(data, "--epochs", "100000", "--nproc", "3", "--checkpoint", dir, "--checkpoint-every", "3", "--samples-log", logs)...)
+	processes := newProcessRegistry(t)
+	cmd.Env = append(os.Environ(), processes.variable())
 	stdout := stdoutScanner(t, cmd)
 	if err := cmd.Start(); err != nil {
 		t.Fatal(err)
@@ -44,9 +46,9 @@ func TestTrainLocksOutputDirectories(t *testing.T) {
 	}
 	next(7)
 	var first string
-	for _, p := range descendants(listProcesses(t), cmd.Process.Pid) {
-		if p.env["RANK"] == "0" {
-			first = fmt.Sprintf("process %d on ", p.pid)
+	for _, p := range processes.running() {
+		if p.Env["RANK"] == "0" {
+			first = fmt.Sprintf("process %d on ", p.PID)
 		}
 	}
 	for _, c := range []struct {

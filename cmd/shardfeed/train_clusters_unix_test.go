@@ -113,11 +113,11 @@ func TestClusterLaunchers(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
 			script, env := c.start(t)
-			dir := makeClusterWorkDir(t, data)
+			dir, processes := makeClusterWorkDir(t, data), newProcessRegistry(t)
 			run := func(more ...string) (*exec.Cmd, *outputWatcher) {
 				cmd, out := exec.Command("sh", "-c", script), &outputWatcher{steps: make(chan struct{})}
 				cmd.Dir, cmd.Stdout, cmd.Stderr = dir, out, &out.errors
-				cmd.Env = slices.Concat(os.Environ(), clusterEnv, env, more, []string{markVariable + "=" + dir})
+				cmd.Env = slices.Concat(os.Environ(), clusterEnv, env, more, []string{processes.variable()})
 				if err := cmd.Start(); err != nil {
 					t.Fatal(err)
 				}
@@ -138,13 +138,13 @@ func TestClusterLaunchers(t *testing.T) {
 				t.Fatalf("no steps after a minute: %s", &out.errors)
 			}
 			killed := time.Now()
-			ranks := slices.DeleteFunc(listProcesses(t), func(p process) bool { return p.env[markVariable] != dir || p.env[c.rank] == "" })
+			ranks := slices.DeleteFunc(processes.running(), func(p process) bool { return p.Env[c.rank] == "" })
 			for _, p := range ranks {
-				if p.env[c.rank] == "1" {
-					syscall.Kill(p.pid, syscall.SIGKILL)
+				if p.Env[c.rank] == "1" {
+					syscall.Kill(p.PID, syscall.SIGKILL)
 				}
 			}
-			if left := waitForExit(t, timeouts.Hang/2-time.Since(killed), inProcessList(ranks)); left != nil {
+			if left := waitForExit(timeouts.Hang/2-time.Since(killed), ranks); len(left) > 0 {
 				t.Fatalf("after rank 1 was killed there are still the processes %v: %s", left, &out.errors)
 			}
 			took := time.Since(killed)
@@ -251,10 +251,6 @@ func TestSlurmRequeue(t *testing.T) {
 		}
 	}
 }
-
-// markVariable is an environment variable that tags the processes of one run. The process tree is not enough to find
-// the ranks, because they are not always descendants of the launcher.
-const markVariable = "SHARDFEED_TEST_MARK"
 
 // outputWatcher captures the output of a training run, and closes its steps channel once it has received 10 lines.
 type outputWatcher struct {

@@ -184,8 +184,9 @@ func testInjectedFault(t *testing.T, dataDir, faultKind, failpointName string, v
 	mark := fmt.Sprintf("%s at %s on rank %d noted in %s", faultKind, failpointName, victimRank, file)
 	cmd := exec.Command("shardfeed", trainArgs(dataDir, "--nproc", fmt.Sprint(faultRanks), "--timeout", timeout.String(), "--grace", "10s",
 		"--checkpoint", dir, "--checkpoint-every", "5")...)
+	processes := newProcessRegistry(t)
 	// loading OpenBLAS would take a fifth of the test time
-	cmd.Env = append(os.Environ(), faultVariable+"="+mark, "SHARDFEED_BLAS=vek")
+	cmd.Env = append(os.Environ(), faultVariable+"="+mark, "SHARDFEED_BLAS=vek", processes.variable())
 	var stdout bytes.Buffer
 	cmd.Stdout = &stdout
 	stderr, err := cmd.StderrPipe()
@@ -206,7 +207,7 @@ func testInjectedFault(t *testing.T, dataDir, faultKind, failpointName string, v
 		}
 	}
 	waited, ended := cmd.Wait(), time.Now()
-	checkNoLeakedProcesses(t, mark)
+	checkNoLeakedProcesses(t, processes)
 	text, err := os.ReadFile(file)
 	if err != nil {
 		return fmt.Errorf("the fault did not happen: %v\n%s", err, said.String())
@@ -255,10 +256,10 @@ func testInjectedFault(t *testing.T, dataDir, faultKind, failpointName string, v
 	return nil
 }
 
-// checkNoLeakedProcesses fails the test if any process started with SHARDFEED_TEST_FAULT=faultSpec keeps running.
-func checkNoLeakedProcesses(t *testing.T, faultSpec string) {
+// checkNoLeakedProcesses fails the test if any registered process keeps running.
+func checkNoLeakedProcesses(t *testing.T, processes processRegistry) {
 	t.Helper()
-	if left := waitForExit(t, timeouts.Hang/2, func(p process) bool { return p.env[faultVariable] == faultSpec }); left != nil {
+	if left := waitForExit(timeouts.Hang/2, processes.running()); len(left) > 0 {
 		t.Fatalf("after the run there are still the processes %v", left)
 	}
 }
@@ -273,7 +274,8 @@ func TestKilledOrSuspendedLauncher(t *testing.T) {
 			// Delay one rank so that the run is still in progress when the signal arrives.
 			mark := fmt.Sprintf("slow at mid-epoch on rank 1 noted in %s", t.TempDir()+"/noted")
 			cmd := exec.Command("shardfeed", trainArgs(data, "--nproc", fmt.Sprint(faultRanks), "--timeout", timeouts.Hang.String())...)
-			cmd.Env = append(os.Environ(), faultVariable+"="+mark)
+			processes := newProcessRegistry(t)
+			cmd.Env = append(os.Environ(), faultVariable+"="+mark, processes.variable())
 			var stderr bytes.Buffer
 			cmd.Stderr = &stderr
 			stdout := stdoutScanner(t, cmd)
@@ -303,7 +305,7 @@ func TestKilledOrSuspendedLauncher(t *testing.T) {
 				steps++
 			}
 			err := cmd.Wait()
-			checkNoLeakedProcesses(t, mark)
+			checkNoLeakedProcesses(t, processes)
 			if what == "stop" && (err != nil || steps != epochs*(perEpoch+1)+1) {
 				t.Errorf("stopped and continued: %v after %d lines\n%s", err, steps, stderr.String())
 			}

@@ -8,7 +8,6 @@ import (
 	"errors"
 	"io"
 	"maps"
-	"net"
 	"os"
 	"os/exec"
 	"strings"
@@ -27,10 +26,10 @@ func TestTrainCleansUpAndResumesAfterKill(t *testing.T) {
 	t.Parallel()
 	data := writeSmallDataset(t)
 	for k, victim := range long.PickNightly(t, []string{"rank 0", "rank 1", "rank 2", "launcher", "launcher"}, []string{"rank 0", "launcher"}) {
-		dir, temp := t.TempDir(), t.TempDir()
+		dir, temp, processes := t.TempDir(), t.TempDir(), newProcessRegistry(t)
 		args := trainArgs(data, "--epochs", "100000", "--nproc", "3", "--checkpoint", dir, "--checkpoint-every", "3")
 		cmd := exec.Command("shardfeed", args...)
-		cmd.Env = append(os.Environ(), "TMPDIR="+temp)
+		cmd.Env = append(os.Environ(), "TMPDIR="+temp, processes.variable())
 		var stderr bytes.Buffer
 		cmd.Stderr = &stderr
 		stdout := stdoutScanner(t, cmd)
@@ -44,18 +43,18 @@ func TestTrainCleansUpAndResumesAfterKill(t *testing.T) {
 			}
 			all = append(all, stdout.Text())
 		}
-		run, port := descendants(listProcesses(t), cmd.Process.Pid), ""
+		run, port := processes.running(), ""
 		target := cmd.Process.Pid
 		for _, p := range run {
-			if "rank "+p.env["RANK"] == victim {
-				target = p.pid
+			if "rank "+p.Env["RANK"] == victim {
+				target = p.PID
 			}
-			port = cmp.Or(p.env["SHARDFEED_ADDR"], port)
+			port = cmp.Or(p.Env["SHARDFEED_ADDR"], port)
 		}
-		if len(run) < 3 || victim != "launcher" && target == cmd.Process.Pid {
+		if len(run) < 4 || victim != "launcher" && target == cmd.Process.Pid {
 			t.Fatalf("%s is not among the run's processes: %v", victim, run)
 		}
-		shm := namedSharedMemory(append(run, process{pid: cmd.Process.Pid}))
+		shm, isPortOpen := namedSharedMemory(run), watchListener(t, port)
 		killed := time.Now()
 		if err := syscall.Kill(target, syscall.SIGKILL); err != nil {
 			t.Fatal(err)
@@ -64,12 +63,11 @@ func TestTrainCleansUpAndResumesAfterKill(t *testing.T) {
 			all = append(all, stdout.Text())
 		}
 		waited := cmd.Wait()
-		if left := waitForExit(t, timeouts.Hang/2-time.Since(killed), inProcessList(run)); left != nil {
+		if left := waitForExit(timeouts.Hang/2-time.Since(killed), processes.running()); len(left) > 0 {
 			t.Fatalf("%s killed: there are still the processes %v", victim, left)
 		}
 		t.Logf("%s killed after %d lines: nothing left after %v", victim, len(all), time.Since(killed).Round(time.Millisecond))
-		if c, err := net.Dial("tcp", port); err == nil {
-			c.Close()
+		if isPortOpen() {
 			t.Errorf("%s killed: port %s is still open", victim, port)
 		}
 		if left, err := os.ReadDir(temp); err != nil || len(left) > 0 {
@@ -98,8 +96,9 @@ func TestKilledCompareLeavesNothingBehind(t *testing.T) {
 	t.Parallel()
 	data := writeSmallDataset(t)
 	for _, signal := range []syscall.Signal{syscall.SIGTERM, syscall.SIGKILL} {
-		out := t.TempDir()
+		out, processes := t.TempDir(), newProcessRegistry(t)
 		cmd := exec.Command("shardfeed", trainArgs(data, "--compare", "2", "--out", out, "--epochs", "100000")...)
+		cmd.Env = append(os.Environ(), processes.variable())
 		stderr, err := cmd.StderrPipe() // inherited by every process of the run
 		if err != nil {
 			t.Fatal(err)
@@ -110,7 +109,7 @@ func TestKilledCompareLeavesNothingBehind(t *testing.T) {
 		// Wait until the command's child has started two ranks.
 		child := 0
 		started := eventually(time.Minute, func() bool {
-			all := listProcesses(t)
+			all := processes.running()
 			if own := childPIDs(all, cmd.Process.Pid); len(own) == 1 {
 				child = own[0]
 			}

@@ -39,7 +39,8 @@ func TestTrainIgnoresUnrelatedConnections(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	cmd := run(t.TempDir())
+	cmd, processes := run(t.TempDir()), newProcessRegistry(t)
+	cmd.Env = append(os.Environ(), processes.variable())
 	var stderr bytes.Buffer
 	cmd.Stderr = &stderr
 	pipe, err := cmd.StdoutPipe()
@@ -63,8 +64,8 @@ func TestTrainIgnoresUnrelatedConnections(t *testing.T) {
 	}
 	got := []string{stdout.Text()}
 	addr := ""
-	for _, p := range descendants(listProcesses(t), cmd.Process.Pid) {
-		if at := p.env["SHARDFEED_ADDR"]; at != "" {
+	for _, p := range processes.running() {
+		if at := p.Env["SHARDFEED_ADDR"]; at != "" {
 			addr = at
 		}
 	}

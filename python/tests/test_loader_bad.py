@@ -240,8 +240,9 @@ def test_python_dies(table, how):
 
 def alive(pid):
     try:
-        return pathlib.Path(f"/proc/{pid}/stat").read_text().rsplit(")")[1].split()[0] != "Z"
-    except FileNotFoundError:
+        fields = pathlib.Path(f"/proc/{pid}/stat").read_text().rsplit(")")[1].split()
+        return fields[0] != "Z" or int(fields[17]) > 1
+    except (FileNotFoundError, ProcessLookupError):
         return False
 
 

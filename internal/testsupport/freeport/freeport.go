@@ -5,6 +5,7 @@ package freeport
 import (
 	"fmt"
 	"math/rand/v2"
+	"net"
 	"os"
 	"sync/atomic"
 	"testing"
@@ -26,13 +27,22 @@ func init() {
 	}
 }
 
-// Port returns a free port on 127.0.0.1. Successive calls return different ports.
+// Port returns a free port on 127.0.0.1. Until the test ends, no other call returns it, even in another process.
+// So a test may also use it as a port on which nothing listens.
 func Port(t testing.TB) int {
 	t.Helper()
 	for range portCount {
-		if port := firstPort + int(portCounter.Add(1)%portCount); isFree(port) {
+		port := firstPort + int(portCounter.Add(1)%portCount)
+		// The UDP port of the same number serves as a lock, which leaves the TCP port free for the test.
+		lock, err := net.ListenUDP("udp4", &net.UDPAddr{IP: net.IPv4(127, 0, 0, 1), Port: port})
+		if err != nil {
+			continue
+		}
+		if isFree(port) {
+			t.Cleanup(func() { lock.Close() })
 			return port
 		}
+		lock.Close()
 	}
 	t.Fatal("no free port available")
 	return 0
@@ -42,4 +52,16 @@ func Port(t testing.TB) int {
 func Addr(t testing.TB) string {
 	t.Helper()
 	return fmt.Sprint("127.0.0.1:", Port(t))
+}
+
+// Listen listens on the address that Addr returns. Unlike with port 0, no other test can take the port after the
+// listener has been closed.
+func Listen(t testing.TB) net.Listener {
+	t.Helper()
+	l, err := net.Listen("tcp", Addr(t))
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { l.Close() })
+	return l
 }

@@ -40,3 +40,12 @@ func TestPortIsFreeDuringConcurrentForks(t *testing.T) {
 	close(done)
 	starting.Wait()
 }
+
+func TestUnusedPortStaysReserved(t *testing.T) {
+	before := portCounter.Load()
+	first := Port(t)
+	portCounter.Store(before) // as in another process whose counter has the same value
+	if second := Port(t); second == first {
+		t.Errorf("Port returned %d twice", first)
+	}
+}

@@ -35,7 +35,7 @@ from shardfeed._workers.memory.shared_memory import Outbox
 
 def is_running(process):
     with suppress(psutil.NoSuchProcess):
-        return process.status() != psutil.STATUS_ZOMBIE
+        return process.status() != psutil.STATUS_ZOMBIE or process.num_threads() > 1
     return False
 
 

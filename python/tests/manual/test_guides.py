@@ -70,8 +70,10 @@ class Guide:
         argv = [word for word in line.split()[1:] if not word.startswith("--")]
         local = int(options.get("nproc-per-node", 1))
         world = local * int(options.get("nnodes", 1))
-        with socket.create_server(("127.0.0.1", 0)) as free:
-            port = free.getsockname()[1]
+        reserved = socket.socket()  # bound but not listening, so that no other program picks the port
+        reserved.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        reserved.bind(("127.0.0.1", 0))
+        port = reserved.getsockname()[1]
         fork = multiprocessing.get_context("fork")
         ranks = []
         for rank in range(world):
@@ -89,6 +91,7 @@ class Guide:
         finally:
             for process in ranks:
                 process.kill()
+            reserved.close()
         statuses = [process.exitcode for process in ranks]
         if kill_after:
             assert -signal.SIGKILL in statuses  # other ranks may fail first, when their peer dies

@@ -3,15 +3,14 @@
 package launch
 
 import (
-	"fmt"
 	"os"
 	"os/exec"
 	"strconv"
 	"strings"
-	"syscall"
 	"testing"
 	"time"
 
+	"github.com/shardfeed/shardfeed/internal/testsupport/procstate"
 	"github.com/shardfeed/shardfeed/internal/testsupport/timeouts"
 )
 
@@ -35,10 +34,10 @@ func psColumn(pid int, column string) string {
 	return strings.TrimSpace(string(out))
 }
 
-// waitForExit waits for a process to exit, and reports whether it did. A zombie counts as exited.
+// waitForExit waits for a process to exit, and reports whether it did.
 func waitForExit(pid int) bool {
 	for deadline := time.Now().Add(timeouts.Hang / 2); time.Now().Before(deadline); <-time.After(5 * time.Millisecond) {
-		if syscall.Kill(pid, 0) == syscall.ESRCH || strings.HasPrefix(psColumn(pid, "stat"), "Z") {
+		if procstate.HasExited(pid) {
 			return true
 		}
 	}
@@ -57,14 +56,16 @@ func parentPID(t *testing.T, pid int) int {
 // findChildren returns the pids of parent's child processes whose argv[0] is name.
 func findChildren(t *testing.T, parent int, name string) (pids []int) {
 	t.Helper()
-	out, err := exec.Command("ps", "xww", "-o", "pid=", "-o", "ppid=", "-o", "command=").Output()
-	if err != nil {
+	out, err := exec.Command("pgrep", "-P", strconv.Itoa(parent)).Output()
+	if _, isMissing := err.(*exec.Error); isMissing { // pgrep also fails if there are no children
 		t.Fatal(err)
 	}
-	for line := range strings.Lines(string(out)) {
-		var pid, ppid int
-		var program string
-		if fmt.Sscan(line, &pid, &ppid, &program); ppid == parent && program == name {
+	for field := range strings.FieldsSeq(string(out)) {
+		pid, err := strconv.Atoi(field)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if program, _, _ := strings.Cut(psColumn(pid, "command"), " "); program == name {
 			pids = append(pids, pid)
 		}
 	}

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/shardfeed/shardfeed/internal/files/disk"
+	"github.com/shardfeed/shardfeed/internal/testsupport/freeport"
 	"github.com/shardfeed/shardfeed/trainer/ranks/rendezvous/internal/addrfile"
 	"github.com/shardfeed/shardfeed/trainer/ranks/rendezvous/internal/tcpstore"
 	"github.com/shardfeed/shardfeed/trainer/ranks/rendezvous/internal/tcpstore/tcpstoretest"
@@ -41,15 +42,11 @@ func TestJoinThroughTorchrunAgent(t *testing.T) {
 }
 
 func TestJoinFailsIfTorchrunAgentIsUnreachable(t *testing.T) {
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	l.Close()
+	agent := freeport.Addr(t)
 	ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
 	defer cancel()
-	for rank, want := range []string{"rank 0 failed to publish its address to the torchrun agent", "could not connect to rank 0 through the torchrun agent at " + l.Addr().String()} {
-		if _, err := Join(ctx, World{Rank: rank, Size: 2, LocalSize: 2, Agent: l.Addr().String()}); err == nil || !strings.Contains(err.Error(), want) {
+	for rank, want := range []string{"rank 0 failed to publish its address to the torchrun agent", "could not connect to rank 0 through the torchrun agent at " + agent} {
+		if _, err := Join(ctx, World{Rank: rank, Size: 2, LocalSize: 2, Agent: agent}); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("rank %d: %v, want %q", rank, err, want)
 		}
 	}

@@ -15,15 +15,14 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/shardfeed/shardfeed/internal/testsupport/freeport"
 )
 
 // newInheritableListener returns the file descriptor and address of a new listening socket. Like a socket inherited
 // from a launcher, it is not close-on-exec.
 func newInheritableListener(t *testing.T) (fd int, addr string) {
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
+	l := freeport.Listen(t)
 	defer l.Close()
 	f, err := l.(*net.TCPListener).File()
 	if err != nil {

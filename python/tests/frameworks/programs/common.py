@@ -1,5 +1,6 @@
 """Helpers shared by the test programs in this folder."""
 
+import atexit
 import os
 import socket
 
@@ -20,9 +21,12 @@ def expected_batches(rank, world, seed=0):
 
 
 def free_port():
-    with socket.socket() as listener:
-        listener.bind(("127.0.0.1", 0))
-        return listener.getsockname()[1]
+    """Return a port for a server that sets SO_REUSEADDR. No other program gets it while this process lives."""
+    reserved = socket.socket()
+    reserved.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+    reserved.bind(("127.0.0.1", 0))
+    atexit.register(reserved.close)
+    return reserved.getsockname()[1]
 
 
 def report_passed(rank):

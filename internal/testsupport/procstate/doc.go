@@ -1,0 +1,2 @@
+// Package procstate reports the state of a process that a test has started, directly or through another process.
+package procstate
