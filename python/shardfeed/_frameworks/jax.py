@@ -7,7 +7,6 @@ from typing import TYPE_CHECKING
 
 import numpy
 
-from .._base.warning import warn
 from .._batches.containers import has_method, map_leaves
 
 if TYPE_CHECKING:
@@ -38,8 +37,9 @@ def _jax_array(name: str, array: ArrayLike) -> object:
     narrow = jax.dtypes.canonicalize_dtype(array.dtype)
     copy = array.astype(narrow)  # always copy, because JAX may keep using the buffer indefinitely
     if array.dtype.kind in "iu" and narrow != array.dtype and (copy != array).any():
-        warn(
-            f"Some {array.dtype} values in {name} overflow when JAX converts them to {narrow}. "
-            'Call jax.config.update("jax_enable_x64", True), or use as_="numpy".'
+        raise ValueError(
+            f"The {array.dtype} value {array[copy != array][0]} in {name} does not fit in {narrow}, to which JAX would "
+            'convert it. Call jax.config.update("jax_enable_x64", True), or use as_="numpy". If you do not need '
+            "these values, omit them with the columns option."
         )
     return jax.numpy.asarray(copy)

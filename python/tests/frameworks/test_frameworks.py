@@ -65,16 +65,16 @@ def test_loader_with_distributed_jax(run):
 
 @pytest.mark.filterwarnings("error::UserWarning")
 @pytest.mark.parametrize("kind, large", [("int64", 2**40 + 5), ("int64", -(2**31) - 1), ("uint64", 2**32)])
-def test_jax_warns_of_truncation(tmp_path, kind, large):
+def test_jax_rejects_integers_that_do_not_fit(tmp_path, kind, large):
     jax = pytest.importorskip("jax")
     shardfeed.write(tmp_path / "data", {"id": numpy.array([2**31 - 1, large], kind)})
     loader = pickle.loads(pickle.dumps(Loader(tmp_path / "data", shuffle=False, as_="jax")))
     batches = iter(loader)
     assert next(batches)["id"].item() == 2**31 - 1
-    with pytest.warns(UserWarning, match="column 'id'.*jax_enable_x64"):
+    with pytest.raises(ValueError, match=f"{large} in column 'id'.*jax_enable_x64"):
         next(batches)
     with jax.enable_x64():
-        assert [batch["id"].item() for batch in loader] == [2**31 - 1, large]
+        assert [batch["id"].item() for batch in loader.epoch(0)] == [2**31 - 1, large]
 
 
 def test_device_option_moves_tensors_inside_lists(tmp_path):
@@ -113,7 +113,7 @@ def test_documented_examples_resume_with_new_world_size(launch, tmp_path):
     launch(tmp_path, "on_manual.py", "torch", "accelerate", ranks=3)
 
 
-def test_trainer_warns_if_steps_per_epoch_changed(launch, tmp_path):
+def test_trainer_raises_if_steps_per_epoch_changed(launch, tmp_path):
     pytest.importorskip("transformers", "4.52")
     launch(tmp_path, "on_shifted_trainer.py", "torch", "accelerate", ranks=1)
 
