@@ -51,8 +51,8 @@ The wrappers
 
 accelerate_checkpoints.py and trainer_checkpoints.py save the state of either loader type in the frameworks'
 checkpoints. lightning_gathering.py adds the other ranks' states to Lightning and Fabric checkpoints.
-lightning_cycles.py maps Lightning's epochs to a Loader's epochs. resumes.py, schedule.py and trainer.py only warn
-about mistakes. jax.py converts batches, and patches nothing.
+lightning_cycles.py maps Lightning's epochs to a Loader's epochs. resumes.py and trainer.py only detect mistakes, and
+refusing.py stops a wrong resume on all ranks. jax.py converts batches, and patches nothing.
 
 Type checking
 -------------

@@ -3,23 +3,20 @@
 from __future__ import annotations
 
 import sys
+import zlib
 from collections.abc import Iterator
 from typing import Any
 
 import numpy
 
-from .._base.warning import warn
 from .._batches.step import Step, slots
 from .._feed.calls import TableInfo
 from .._options.request import Request
-from . import accelerate_checkpoints, schedule
+from . import accelerate_checkpoints
 from .protocols import LoaderLike
+from .resumes import Sampling
 from .wrapping import Function, around, has_wrapper, is_loader
 
-SPLIT_BATCHES = (
-    "split_batches has no effect on a Loader, because its batch_size is per rank. Disable split_batches and divide "
-    "batch_size by the number of processes, or use shardfeed.DataLoader."
-)
 _MICRO_BATCH = "train_micro_batch_size_per_gpu"
 
 
@@ -47,8 +44,7 @@ def on_prepare_data_loader(
 
 def _prepare(accelerator: Any, loader: LoaderLike, placement: bool | None) -> None:
     """Check a Loader against the accelerator's settings, register it for checkpointing, and set its device."""
-    if accelerator.split_batches and loader._reader.ranks.find().world_size > 1 and not loader._prepared:
-        warn(SPLIT_BATCHES)
+    check_split_batches(accelerator, loader)
     steps = accelerator.gradient_accumulation_steps
     # If either value is 1, the training loop may be accumulating gradients manually, or the loader may be for
     # evaluation.
@@ -57,6 +53,19 @@ def _prepare(accelerator: Any, loader: LoaderLike, placement: bool | None) -> No
     accelerate_checkpoints.register_loader(accelerator, loader)
     should_move = accelerator.device_placement if placement is None else placement
     loader._prepare(accelerator.device if should_move and accelerator.device.type != "cpu" else None)
+
+
+def check_split_batches(accelerator: Any, loader: LoaderLike) -> None:
+    """Raise ValueError if the accelerator is configured to divide each of the Loader's batches among several ranks."""
+    if not accelerator.split_batches or accelerator.num_processes == 1:
+        return
+    world_size = loader._reader.ranks.find().world_size
+    if world_size > 1:
+        raise ValueError(
+            "split_batches is not supported with a Loader, because its batch_size is per rank, so the global batch "
+            f"would be {world_size} times too large. Disable split_batches and divide batch_size by the number of "
+            "processes, or use shardfeed.DataLoader."
+        )
 
 
 def _set_deepspeed_batch_size(accelerator: Any, objects: tuple[object, ...]) -> None:
@@ -72,20 +81,6 @@ def _set_deepspeed_batch_size(accelerator: Any, objects: tuple[object, ...]) -> 
         isinstance(each, sys.modules["torch"].utils.data.DataLoader) for each in objects
     ):
         plugin.deepspeed_config[_MICRO_BATCH] = min(sizes) if plugin.is_train_batch_min else max(sizes)
-
-
-@around
-def on_scheduler_step(original: Function, scheduler: Any, *args: object, **kwargs: object) -> object:
-    """Wrap AcceleratedScheduler.step to warn if the learning rate schedule will advance too fast."""
-    state = scheduler.gradient_state
-    current = state.active_dataloader
-    for_each_process = scheduler.step_with_optimizer and not scheduler.split_batches
-    loader_length = current.told_length if isinstance(current, ActiveIteration) else None
-    if loader_length and for_each_process and state.sync_gradients:
-        processes = sys.modules["accelerate"].PartialState().num_processes
-        if processes > 1:
-            schedule.warn_if_too_fast(scheduler, loader_length, processes, state.num_steps)
-    return original(scheduler, *args, **kwargs)
 
 
 @around
@@ -143,7 +138,7 @@ class ActiveIteration:
     step: Step  # the step of the most recently yielded batch
     end_of_dataloader = False  # true at the last batch, so that Accelerator.accumulate syncs the gradients
     remainder = 0  # the number of padding rows for Accelerate to drop; remove_padding has already dropped them
-    told_length: int | None = None  # the last result of len(loader); None if unknown or if there is only one rank
+    _is_entered = False
 
     def __init__(self, request: Request, table: TableInfo, world_size: int) -> None:
         """Initialize from the options sent to the reader process (`request`) and its response (`table`)."""
@@ -154,12 +149,23 @@ class ActiveIteration:
         self._rows = rows - rows % world_size if tail == "drop" else rows
         self._padding = -rows % world_size if tail == "pad" else 0
         self._state = _gradient_state()
+        self._data = None if request["OwnSampler"] else (table.get("order"), rows, table.get("batches"))
+
+    def _is_in_loop(self) -> bool:
+        return self._is_entered
+
+    def _describe_sampling(self) -> Sampling | None:
+        if self._data is None:
+            return None
+        return Sampling(zlib.crc32(repr(self._data).encode()), is_standard=True, reshuffles=True)
 
     def __enter__(self) -> None:
+        self._is_entered = True
         if self._state is not None:
             self._state._add_dataloader(self)
 
     def __exit__(self, *error: object) -> None:
+        self._is_entered = False
         if self._state is not None and self._state.initialized:
             self._state._remove_dataloader(self)
 

@@ -18,19 +18,23 @@ from functools import partial
 from itertools import chain, repeat
 from pathlib import Path
 from typing import Any
-from weakref import WeakKeyDictionary, ref
+from weakref import WeakKeyDictionary, WeakSet, ref
 
 from .._base.importing import ACCELERATE
-from .._base.warning import ResumeWarning, is_strict, warn
+from .._base.warning import is_strict, refuse_resume
 from .._random.states import set_torch_state
 from . import resumes
 from .accelerate_dataloader import is_adapter_type, is_hooked, is_running, substitute_rank_state
 from .epochs import next_epoch
 from .protocols import Adapter, LoaderLike, Record
+from .refusing import describe_cause, refuse_on_all_ranks
+from .trainer import calling_trainer
 from .wrapping import Function, around
 
 # Maps an adapter to a state that was saved mid-iteration, and that is applied only if skip_first_batches is called.
 _deferred_states: WeakKeyDictionary[object, object] = WeakKeyDictionary()
+# The adapters for which a checkpoint has been loaded, until skip_first_batches is called. It is the same on all ranks.
+_awaiting_skip: WeakSet[object] = WeakSet()
 # Maps each Accelerator to its list of DataLoaders and weak references to the Loaders that it has prepared. The
 # wrapped checkpoint functions receive only the list, so it serves to identify the Accelerator.
 _registry: WeakKeyDictionary[object, tuple[list[Adapter], list[ref[LoaderLike]]]] = WeakKeyDictionary()
@@ -105,6 +109,11 @@ def _get_adapter_state(adapter: Adapter) -> object:
         return adapter.state_dict()
 
 
+def has_states(folder: str) -> bool:
+    """Report whether shardfeed has added its files to the checkpoint in `folder`."""
+    return _lowest_rank_file(folder).exists()
+
+
 def read_progress(folder: str, rank: int) -> dict[str, Any] | None:
     """Read the training progress saved by `rank`, falling back to the lowest rank if its file is missing."""
     rank_file = _state_file(folder, rank)
@@ -123,13 +132,14 @@ def load_states(folder: str, rank: int, loaders: list[Adapter]) -> bool:
 
     Return True if the checkpoint contains states from a different world size. In that case every rank loads the
     states of the lowest rank, so that all ranks either accept or reject them. That may not be rank 0, because a
-    machine may have only the files of its local ranks.
+    machine may have only the files of its local ranks. A rank that did not call save_state loads those states too.
     """
     saved = _read_json(_lowest_rank_file(folder))
     world_size_changed = saved.get("world_size") != _world_size()
     first_rank_states = saved.get("states", [])
     if not world_size_changed:
-        saved = _read_json(_state_file(folder, rank))
+        saved = _read_json(_state_file(folder, rank)) or saved
+    _awaiting_skip.update(filter(needs_state, loaders))
     states = saved.get("states", [])
     for loader, state, first in zip(loaders, states, chain(first_rank_states, repeat(None))):
         if state is not None and needs_state(loader) and not is_running(loader):
@@ -219,11 +229,15 @@ def on_load(
 ) -> object:
     """Wrap Accelerate's load_accelerator_state so that it also restores the states of shardfeed's loaders."""
     result = original(input_dir, models, optimizers, schedulers, dataloaders, process_index, *args, **kwargs)
-    between_epochs = _check_torchdata_states(input_dir, process_index, dataloaders)
+    torchdata_files = _find_torchdata_files(input_dir, process_index, dataloaders)
+    between_epochs = bool(torchdata_files) and all(map(_was_saved_at_epoch_end, torchdata_files))
     if optimizers:
+        progress = read_progress(input_dir, process_index)
         resumes.begin_resume(
-            resumes.ACCELERATE_ADVICE, between_epochs, read_progress(input_dir, process_index), has_custom_loop=True
+            resumes.ACCELERATE_ADVICE, between_epochs, progress, has_custom_loop=True, owner=dataloaders
         )
+    if torchdata_files:
+        _check_torchdata_states(input_dir, dataloaders, between_epochs)
     world_size_changed = load_states(input_dir, process_index, dataloaders)
     loaders = _registered_loaders(dataloaders)
     offer_states(input_dir, process_index, loaders)
@@ -235,28 +249,32 @@ def on_load(
     return result
 
 
-def _check_torchdata_states(folder: str, rank: int, dataloaders: list[Adapter]) -> bool:
-    """Report whether the checkpoint contains torchdata loader states that were saved between epochs.
+def _find_torchdata_files(folder: str, rank: int, dataloaders: list[Adapter]) -> list[Path]:
+    """Return the checkpoint's files with torchdata states, if shardfeed's DataLoaders have replaced those loaders."""
+    if not any(map(is_hooked, dataloaders)) or any(_read_json(_state_file(folder, rank)).get("states", [])):
+        return []
+    return list(Path(folder).glob("dl_state_dict*.bin"))
 
-    Warn if they were saved mid-epoch. The states are never loaded, because Accelerate alters their counters when
-    there are several ranks.
+
+def _check_torchdata_states(folder: str, dataloaders: list[Adapter], between_epochs: bool) -> None:
+    """Report each DataLoader whose torchdata state was saved mid-epoch.
+
+    The states are never loaded, because Accelerate alters their counters when there are several ranks.
     """
-    adapters = list(filter(is_hooked, dataloaders))
-    files = list(Path(folder).glob("dl_state_dict*.bin")) if adapters else []
-    if not files or any(_read_json(_state_file(folder, rank)).get("states", [])):
-        return False
-    between_epochs = all(map(_was_saved_at_epoch_end, files))
-    if not between_epochs:
-        warn(
-            "The loader's position cannot be restored, because the checkpoint was saved mid-epoch with "
-            "use_stateful_dataloader=True and that option is now off. Resume with use_stateful_dataloader=True. You "
-            "can turn it off once you have a checkpoint saved at the end of an epoch.",
-            ResumeWarning,
-        )
-    for adapter in adapters:
+    for index, adapter in enumerate(dataloaders):
+        if not is_hooked(adapter):
+            continue
+        times = adapter.base_dataloader._position().times
         if not between_epochs or _shuffles_with_default_generator(adapter):  # load_state restores that generator
-            resumes.positioned.add(adapter.base_dataloader._position().times)
-    return between_epochs
+            resumes.positioned.add(times)
+        file = Path(folder, f"dl_state_dict_{index}.bin" if index else "dl_state_dict.bin")
+        if file.exists() and not _was_saved_at_epoch_end(file):
+            resumes.note_lost_position(
+                times,
+                "The loader's position cannot be restored, because the checkpoint was saved mid-epoch with "
+                "use_stateful_dataloader=True and that option is now off. Resume with use_stateful_dataloader=True. "
+                "You can turn it off once you have a checkpoint saved at the end of an epoch.",
+            )
 
 
 def _was_saved_at_epoch_end(file: Path) -> bool:
@@ -329,22 +347,33 @@ def on_skip_first_batches(
     original: Function, dataloader: Adapter, num_batches: int = 0, *args: object, **kwargs: object
 ) -> object:
     """Wrap Accelerate's skip_first_batches to restore a DataLoader's mid-epoch state before skipping."""
-    if num_batches:  # load_state may have run before shardfeed was imported
+    if num_batches and not resumes.is_resuming():  # load_state may have run before shardfeed was imported
         resumes.begin_resume(resumes.ACCELERATE_ADVICE, has_custom_loop=True)
     if is_adapter_type(dataloader, "DataLoaderShard") and is_hooked(dataloader):
-        state = _deferred_states.pop(dataloader, None)
-        position = dataloader.base_dataloader._position()
-        loaded = position.loaded
-        if not position.has_loaded_state() and state is not None and num_batches:
-            _try_resume(dataloader, state, num_batches)
-        elif loaded is not None and _is_inside_finished_epoch(loaded, num_batches) and needs_state(dataloader):
-            warn(
-                f"skip_first_batches will skip the first {num_batches} batches of the next epoch, because the saved "
-                f"epoch was already complete ({loaded.given} batches). Pass num_batches=0 to train on the whole next "
-                "epoch.",
-                ResumeWarning,
-            )
+        problem = _prepare_skip(dataloader, num_batches)
+        if problem and calling_trainer() is not None:
+            problem += f" {resumes.IGNORE_DATA_SKIP_ADVICE}"
+        if dataloader in _awaiting_skip:
+            _awaiting_skip.discard(dataloader)
+            refuse_on_all_ranks(problem)
+        elif problem:
+            refuse_resume(problem)
     return original(dataloader, num_batches, *args, **kwargs)
+
+
+def _prepare_skip(adapter: Adapter, num_batches: int) -> str:
+    """Restore any deferred state of `adapter`. Return why skipping `num_batches` would resume wrongly, or ""."""
+    state = _deferred_states.pop(adapter, None)
+    position = adapter.base_dataloader._position()
+    loaded = position.loaded
+    if not position.has_loaded_state() and state is not None and num_batches:
+        return _try_resume(adapter, state, num_batches)
+    if loaded is not None and _is_inside_finished_epoch(loaded, num_batches) and needs_state(adapter):
+        return (
+            f"skip_first_batches will skip the first {num_batches} batches of the next epoch, because the saved epoch "
+            f"was already complete ({loaded.given} batches). Pass num_batches=0 to train on the whole next epoch."
+        )
+    return ""
 
 
 def _is_inside_finished_epoch(loaded: Record, num_batches: int) -> bool:
@@ -353,26 +382,29 @@ def _is_inside_finished_epoch(loaded: Record, num_batches: int) -> bool:
 
 
 def _is_equivalent_skip(adapter: Adapter, loaded: Record, skipped: int) -> bool:
-    """Report whether, after a world size change, a different number of batches covers the rows already consumed.
+    """Report whether a different number of batches covers the rows already consumed.
 
-    This happens, for example, if the number of gradient accumulation steps has changed too. The loaded state does
-    not match the new batches, but a sampler with an `epoch` attribute yields the correct rows without it.
+    This happens, for example, if the batch size has changed together with the number of gradient accumulation steps.
+    The loaded state does not match the new batches, but a sampler that has an `epoch` attribute or does not shuffle
+    yields the correct rows without it.
     """
-    if loaded.world_size == _world_size() or skipped == loaded.given or loaded.epoch is None:
+    order_needs_state = loaded.epoch is None and (loaded.drew or loaded.sampler_states is not None)
+    if skipped == loaded.given or order_needs_state:
         return False
     if loaded.share is None:  # v0.4.0 and earlier did not save the batch size
-        return True
-    return bool(
-        loaded.share.kind != "unknown"
-        and loaded.given * loaded.share.global_batch == skipped * adapter.total_batch_size
-    )
+        return loaded.world_size != _world_size() and loaded.epoch is not None
+    if loaded.share.kind == "unknown":
+        return False
+    old_size, new_size = loaded.share.global_batch, adapter.total_batch_size
+    # The last batch may be short or dropped, so the same dataset can differ by up to one batch.
+    extra_rows = 0 if loaded.length is None else len(adapter) * new_size - loaded.length * old_size
+    return bool(loaded.given * old_size == skipped * new_size and abs(extra_rows) < max(old_size, new_size))
 
 
-def _try_resume(adapter: Adapter, state: object, skipped: int) -> None:
+def _try_resume(adapter: Adapter, state: object, skipped: int) -> str:
     """Load `state` so that the saved iteration resumes after `skipped` batches.
 
-    If the loader rejects the state, discard it with a warning. Raising an error would be wrong, because the
-    program did not ask for the state to be loaded.
+    If the loader rejects the state, discard it and return the reason. Otherwise return "".
     """
     adapter.load_state_dict(state)
     position = adapter.base_dataloader._position()
@@ -380,7 +412,7 @@ def _try_resume(adapter: Adapter, state: object, skipped: int) -> None:
     assert loaded is not None  # _load_adapter_state defers only states that contain a Record
     if _is_equivalent_skip(adapter, loaded, skipped):
         position.discard_loaded_state()
-        return
+        return ""
     # load_state_dict sets the epoch only if the sampler has an `epoch` attribute.
     if loaded.epoch is None and next_epoch(loaded) is not None:
         adapter.set_epoch(next_epoch(loaded))
@@ -390,9 +422,9 @@ def _try_resume(adapter: Adapter, state: object, skipped: int) -> None:
         iter(adapter.base_dataloader)  # validates the state, which stays loaded until a batch is consumed
     except ValueError as error:
         position.discard_loaded_state()
-        warn(
+        return (
             "shardfeed cannot restore the order of this epoch, so the rest of the epoch may repeat or skip rows. To "
             "avoid this, resume with the same dataset, sampler and global batch size as in the run that saved the "
-            f"checkpoint. Cause: {error}",
-            ResumeWarning,
+            f"checkpoint. Cause: {describe_cause(error)}"
         )
+    return ""

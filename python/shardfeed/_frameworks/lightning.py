@@ -5,11 +5,12 @@ from __future__ import annotations
 from typing import Any
 from weakref import WeakKeyDictionary
 
-from .._base.warning import ResumeWarning, warn
+from .._base.warning import ResumeWarning, refuse_resume, warn
 from .lightning_cycles import first_epoch, register_fit_loop, warn_if_legacy_epochs
 from .lightning_dataloader import count_pending_batches, is_managed, is_one_batch_behind
 from .lightning_gathering import merge_states, needs_gathering, gather_from_ranks
 from .protocols import LoaderLike
+from .refusing import describe_cause
 from .wrapping import Function, around, is_loader
 
 # Maps each fit loop to the end-of-epoch states that were already loaded, so that they are not loaded twice.
@@ -109,28 +110,31 @@ def _load_at_epoch_start(loop: Any, loader: LoaderLike, states: list[dict[str, A
             return
         if loader._keeps_position():
             raise
-        warn(
+        refuse_resume(
             "The Loader's state could not be restored from the checkpoint, so the next epoch may use a different "
             "sample order. Check that the Loader has the same data and arguments as when the "
-            f"checkpoint was saved. Cause: {error}",
-            ResumeWarning,
+            f"checkpoint was saved. Cause: {describe_cause(error)}"
         )
     warn_if_legacy_epochs(loop, loader, states[0]["epoch"])
-    _warn_if_epoch_truncated(loop, loader, states[0])
+    _check_truncated_epoch(loop, loader, states[0])
 
 
-def _warn_if_epoch_truncated(loop: Any, loader: LoaderLike, state: dict[str, Any]) -> None:
-    """Warn if a resumed Stream will skip batches because Lightning ended the epoch early, as with max_steps."""
+def _check_truncated_epoch(loop: Any, loader: LoaderLike, state: dict[str, Any]) -> None:
+    """Raise if a resumed Stream will skip batches because Lightning ended the epoch early, as with max_steps."""
     if not loader._reader.table["streams"] or loader._endless or loader._position.changed:
         return
     limits = loop._combined_loader.limits
-    if len(limits) == 1 and 0 < state["batch"] < limits[0]:
-        warn(
-            f"Lightning ended epoch {state['epoch']} after {state['batch']} of {limits[0]} batches, so the resumed "
-            "Stream will skip the remaining batches of that epoch. To resume without skipping, use a checkpoint saved "
-            "by ModelCheckpoint(every_n_train_steps=...), or create the Stream without a length.",
-            ResumeWarning,
-        )
+    if len(limits) != 1 or not 0 < state["batch"] < limits[0]:
+        return
+    message = (
+        f"Lightning ended epoch {state['epoch']} after {state['batch']} of {limits[0]} batches, so the resumed "
+        "Stream will skip the remaining batches of that epoch. To resume without skipping, use a checkpoint saved "
+        "by ModelCheckpoint(every_n_train_steps=...), or create the Stream without a length."
+    )
+    if loop.epoch_loop.batch_progress.is_last_batch:  # the program ended the epoch, as with limit_train_batches
+        warn(message, ResumeWarning)
+    else:
+        refuse_resume(message)
 
 
 @around
@@ -172,7 +176,7 @@ def _sync_batch_progress(loop: Any, loaders: list[object]) -> None:
         return
     epoch, batch, _ = position.start(loader._reader)
     if epoch > position._loaded["epoch"]:
-        _warn_if_epoch_truncated(loop.trainer.fit_loop, loader, position._loaded)
+        _check_truncated_epoch(loop.trainer.fit_loop, loader, position._loaded)
     count_may_differ = position.changed or position.has_skipped or batch == 0
     if count_may_differ and batch < loop.trainer.num_training_batches:
         count = loop.batch_progress.current

@@ -22,17 +22,35 @@ from typing import TYPE_CHECKING, Any
 from weakref import WeakKeyDictionary, WeakSet
 
 from .._base.oldest import is_before
-from .._base.warning import ResumeWarning, warn
+from .._base.warning import ResumeWarning, refuse_resume, warn
 from . import resumes
 from .lightning_gathering import gather_from_ranks
 from .protocols import DataLoaderLike
-from .wrapping import Function, around, require_dataloader_class, dataloader_class, is_dataloader, is_shardfeed_instance
+from .refusing import describe_cause
+from .wrapping import (
+    Function,
+    around,
+    dataloader_class,
+    is_dataloader,
+    is_loader,
+    is_shardfeed_instance,
+    require_dataloader_class,
+)
 
 if TYPE_CHECKING:
     from typing_extensions import TypeGuard
 
 _KEY = "shardfeed"
-_NO_STATE = "The checkpoint does not contain the DataLoader's state."
+_EPOCH_RESTARTS = (
+    "shardfeed cannot resume in the middle of this epoch. The loader restarts from the epoch's first rows, so "
+    "some rows will be repeated and others skipped. To avoid this, resume from the end of an epoch. Cause: "
+)
+_ORDER_DIFFERS = (
+    "shardfeed is starting this epoch without the loader's saved state, so the rows may be in a different order. "
+    "Cause: "
+)
+# This is only a warning, because a checkpoint that was saved without shardfeed must keep loading as it did.
+_NO_STATE = f"{_EPOCH_RESTARTS}The checkpoint does not contain the DataLoader's state."
 IMPACT = "A run that resumes from a checkpoint may receive different rows and augmentation"
 
 
@@ -148,6 +166,10 @@ def _loaders(loop: Any) -> list[object]:
 def on_save(original: Function, self: Any, *args: object, **kwargs: object) -> object:
     """Wrap _FitLoop.on_save_checkpoint to add the states of shardfeed's DataLoaders to the checkpoint."""
     state = original(self, *args, **kwargs)
+    may_hide_loader = not all(is_loader(loader) or is_dataloader(loader) for loader in _loaders(self))
+    progress = resumes.current_progress() if may_hide_loader else None
+    if progress is not None:
+        state[resumes.PROGRESS_KEY] = progress
     pending = _pending.get(self)
     if pending is not None:  # no batch has been consumed since the checkpoint was loaded
         return state if pending.entry is None else {**state, _KEY: pending.entry}
@@ -254,6 +276,7 @@ def on_load(original: Function, self: Any, state_dict: dict[str, Any], *args: ob
 
 def _set_pending_checkpoint(loop: Any, state: dict[str, Any]) -> None:
     _seen.add(loop)
+    resumes.lightning_progress[loop] = state.get(resumes.PROGRESS_KEY)
     _pending[loop] = _Checkpoint(
         state.get(_KEY), state.get("combined_loader", []), loop.epoch_progress.current.started - 1
     )
@@ -292,13 +315,24 @@ def _reread_checkpoint(loop: Any) -> None:
         if checkpoint["global_step"] == trainer.global_step:
             _set_pending_checkpoint(loop, checkpoint["loops"]["fit_loop"]["state_dict"])
     except Exception as error:
-        warn(
+        message = (
             "The DataLoader's position was not restored, because shardfeed was imported after Lightning loaded the "
             f"checkpoint, and reading the checkpoint again with weights_only=True raised {type(error).__name__}. "
-            "Import shardfeed before you call fit().",
-            ResumeWarning,
+            "Import shardfeed before you call fit()."
         )
+        if _is_mid_epoch(loop):
+            refuse_resume(message)
+        else:
+            warn(message, ResumeWarning)
         resumes.positioned.update(loader._position().times for loader in filter(is_managed, _loaders(loop)))
+
+
+def _is_mid_epoch(loop: Any) -> bool:
+    """Report whether Lightning has restored the fit loop to an epoch that has batches left."""
+    epochs, batches = loop.epoch_progress.current, loop.epoch_loop.batch_progress
+    if epochs.processed == epochs.started or batches.is_last_batch:
+        return False
+    return bool(0 < batches.current.ready < max(loop._combined_loader.limits))
 
 
 def _load_weights_only(trainer: Any) -> Any:
@@ -401,7 +435,7 @@ def on_run_start(original: Function, self: Any, data_fetcher: Any, *args: object
     if checkpoint.entry is not None and not checkpoint.is_loaded:
         _restore_loaders(self.trainer, rest, checkpoint.entry, trained_batches)
     elif checkpoint.entry is None and rest and trained_batches:
-        _warn_epoch_restarts(_NO_STATE)
+        warn(_NO_STATE, ResumeWarning)
     _reset_loaders(self, checkpoint)
     first_iterator = combined._iterator
     original(self, data_fetcher, *args, **kwargs)
@@ -411,8 +445,8 @@ def on_run_start(original: Function, self: Any, data_fetcher: Any, *args: object
         _skip_validation_early(self, data_fetcher)
     rejection = _try_resume(self.trainer, data_fetcher, loaders)
     if rejection:
-        # The user cannot opt out of loading the rejected state, so continue as Lightning does without a state.
-        _warn_epoch_restarts(rejection)
+        _report_rejection(rejection, trained_batches, is_from_torchdata=checkpoint.entry is None)
+        # Continue as Lightning does without a state.
         for loader in loaders:
             loader._position().discard_loaded_state()
         _reset_loaders(self, checkpoint)
@@ -420,6 +454,19 @@ def on_run_start(original: Function, self: Any, data_fetcher: Any, *args: object
     data_fetcher.fetched += trained_batches
     if trained_batches and combined._mode == "max_size":
         _keep_exhausted(combined)
+
+
+def _report_rejection(cause: str, trained_batches: int, is_from_torchdata: bool) -> None:
+    """Stop the resume because a loader has rejected its state.
+
+    Only warn about torchdata's state from between epochs: no row is lost, and that is where programs switch loaders.
+    """
+    if trained_batches:
+        refuse_resume(_EPOCH_RESTARTS + cause)
+    elif is_from_torchdata:
+        warn(_ORDER_DIFFERS + cause, ResumeWarning)
+    else:
+        refuse_resume(f"shardfeed cannot restore the loader's state from the checkpoint. Cause: {cause}")
 
 
 def _skip_validation_early(loop: Any, fetcher: Any) -> None:
@@ -447,7 +494,7 @@ def _try_resume(trainer: Any, fetcher: Any, loaders: list[DataLoaderLike]) -> st
     except ValueError as error:
         if not any(loader._position().has_loaded_state() for loader in loaders):
             raise
-        rejection = str(error)
+        rejection = describe_cause(error)
     rejections = gather_from_ranks(trainer, rejection) or {}
     return next(filter(None, rejections.values()), rejection)
 
@@ -489,7 +536,7 @@ def _pop_pending_checkpoint(epoch_loop: Any, fetcher: Any) -> _Checkpoint | None
     has_managed = any(map(is_managed, loaders))
     if not has_managed and not any(map(is_shardfeed_instance, loaders)):
         return None
-    # These hooks will either restore the positions or warn, so resumes.py does not need to warn too.
+    # These hooks will either restore the positions or report why not, so resumes.py does not need to.
     if checkpoint.is_loaded or epoch_loop.batch_progress.current.ready:
         resumes.positioned.update(loader._position().times for loader in filter(is_managed, loaders))
     if fit_loop._combined_loader_states_to_load:  # Lightning chose not to load its saved loader states
@@ -512,7 +559,7 @@ def _pop_pending_checkpoint(epoch_loop: Any, fetcher: Any) -> _Checkpoint | None
         # Without a state, it is enough to start the iteration after the epoch is set.
         return checkpoint if epoch > 0 else None
     if has_managed:
-        _warn_epoch_restarts(_NO_STATE)
+        warn(_NO_STATE, ResumeWarning)
     return None
 
 
@@ -531,7 +578,7 @@ def _restore_loaders(trainer: Any, loaders: list[DataLoaderLike], saved: dict[st
         change = f"The number of DataLoaders has changed from {len(saved['ranks'][0])} to {len(loaders)}."
     if change:
         if trained_batches:
-            _warn_epoch_restarts(change)
+            refuse_resume(_EPOCH_RESTARTS + change)
         return
     if same_world_size and saved["generator"] is not None:
         _start_validation_workers(trainer)
@@ -548,22 +595,12 @@ def _load_state(loader: DataLoaderLike, state: object, trained_batches: int) -> 
 
 
 def _load_torchdata_state(loader: DataLoaderLike, state: object, trained_batches: int) -> None:
-    """Load a state that Lightning saved for torchdata's StatefulDataLoader.
-
-    An incompatible state causes a warning rather than an error, because the user cannot opt out of loading it.
-    """
+    """Load a state that Lightning saved for torchdata's StatefulDataLoader."""
     try:
         _load_state(loader, state, trained_batches)
     except ValueError as error:
-        if trained_batches:
-            _warn_epoch_restarts(str(error))
-        else:
-            warn(
-                "shardfeed is starting this epoch without the loader's saved state, so the rows may be in a "
-                f"different order. Cause: {error}",
-                ResumeWarning,
-            )
-            resumes.positioned.add(loader._position().times)
+        _report_rejection(describe_cause(error), trained_batches, is_from_torchdata=True)
+        resumes.positioned.add(loader._position().times)
 
 
 def _start_validation_workers(trainer: Any) -> None:
@@ -578,12 +615,3 @@ def _start_validation_workers(trainer: Any) -> None:
         for loader in _loaders(loop):
             if isinstance(loader, torch.utils.data.DataLoader) and loader.persistent_workers:
                 iter(loader)
-
-
-def _warn_epoch_restarts(reason: str) -> None:
-    warn(
-        "shardfeed cannot resume in the middle of this epoch. The loader restarts from the epoch's first rows, so "
-        "some rows will be repeated and others skipped. To avoid this, resume from the end of an epoch. Cause: "
-        f"{reason}",
-        ResumeWarning,
-    )

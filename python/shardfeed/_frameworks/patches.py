@@ -90,7 +90,6 @@ _ADAPTER = "data_loader:DataLoaderAdapter"
 _SHARD = "data_loader:DataLoaderShard"
 _DISPATCHER = "data_loader:DataLoaderDispatcher"
 _SKIPPER = "data_loader:SkipDataLoader"
-_SCHEDULER = "scheduler:AcceleratedScheduler"
 
 _ACCELERATE_PREPARES = Feature(
     (ACCELERATE,),
@@ -158,24 +157,6 @@ _ACCELERATE_GATHERS = Feature(
             "self dataloader",
             None,
             "An iteration of a Loader calls it, to be the active dataloader.",
-        ),
-    ],
-)
-
-_ACCELERATE_SCHEDULES = Feature(
-    (ACCELERATE,),
-    "A learning rate schedule computed from len(loader) may advance too fast, without a warning",
-    [
-        Patch(
-            _SCHEDULER,
-            "step",
-            "self",
-            accelerate.on_scheduler_step,
-            "It steps once for each process, but a Loader's length is one rank's.",
-            needs={
-                _SCHEDULER: "gradient_state scheduler split_batches step_with_optimizer",
-                _GRADIENT_STATE: "active_dataloader num_steps sync_gradients",
-            },
         ),
     ],
 )
@@ -673,7 +654,7 @@ _FABRIC_RESUMES = Feature(
 
 # Hooks for the position check in resumes.py
 
-_UNCHECKED = "shardfeed may not warn you if %s resumes without restoring the loader's position"
+_UNCHECKED = "shardfeed may not detect it if %s resumes without restoring the loader's position"
 
 _ACCELERATE_CHECKS = Feature(
     (ACCELERATE,),
@@ -696,8 +677,16 @@ _LIGHTNING_CHECKS = Feature(
             "self data_fetcher",
             resumes.on_lightning_advance,
             "It takes a batch.",
-            needs=_PROGRESS,
+            needs={_FIT_LOOP: "_data_fetcher", **_PROGRESS},
         ),
+        Patch(
+            "loops.optimization.automatic:_AutomaticOptimization",
+            "run",
+            "self",
+            resumes.on_lightning_step,
+            "It trains on the batch, so it is the last chance to stop a wrong resume.",
+        ),
+        Patch("loops.optimization.manual:_ManualOptimization", "run", "self", resumes.on_lightning_step, "The same."),
     ],
     category=ResumeWarning,
 )
@@ -740,7 +729,6 @@ FOR_LOADER = [
     _ACCELERATE_PREPARES,
     _ACCELERATE_SKIPS,
     _ACCELERATE_GATHERS,
-    _ACCELERATE_SCHEDULES,
     _ACCELERATE_SAVES,
     _TRAINER_SAVES,
     _LIGHTNING_RESUMES_LOADER,

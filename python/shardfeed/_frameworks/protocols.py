@@ -21,6 +21,7 @@ class LoaderTimes(Protocol):
     """The timing statistics of a Loader or DataLoader. See Times in _running/stats.py."""
 
     batches: int  # the number of batches that the loader has yielded in this process
+    created_at: float  # the time at which the loader was created
     delivered_at: float  # the time at which the last batch was yielded
 
 
@@ -84,7 +85,6 @@ class LoaderLike(Protocol):
 
     batch_size: int | None
     batch_sampler: Any
-    _prepared: bool
 
     @property
     def _reader(self) -> Reader: ...
@@ -162,6 +162,8 @@ class Record(Protocol):
     def epoch(self) -> int | None: ...
     @property
     def next_epoch(self) -> int | None: ...
+    @property
+    def drew(self) -> bool: ...
     @property
     def over(self) -> bool: ...
 

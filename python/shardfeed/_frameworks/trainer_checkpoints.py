@@ -11,10 +11,12 @@ from typing import Any
 from weakref import WeakKeyDictionary
 
 from .._base.oldest import is_before
-from .._base.warning import ResumeWarning, warn
+from .._base.warning import ResumeWarning, refuse_resume, warn
 from . import resumes
-from .accelerate_checkpoints import load_states, needs_state, offer_states, save_states, read_progress
+from .accelerate import check_split_batches
+from .accelerate_checkpoints import has_states, load_states, needs_state, offer_states, save_states, read_progress
 from .protocols import Adapter, LoaderLike
+from .trainer import calling_trainer
 from .wrapping import Function, around, is_loader
 
 IMPACT = (
@@ -76,7 +78,12 @@ def on_train_begin(
 ) -> object:
     """Wrap CallbackHandler.on_train_begin to pass a Loader its saved state and check the resume position."""
     checkpoint = _pending_checkpoints.pop(self, None)
+    resumes.begin_run()
     for loader in _shardfeed_loaders(self):
+        trainer = calling_trainer()
+        # With any other batch size, the program has already divided the batch among the ranks.
+        if trainer is not None and loader.batch_size == args.per_device_train_batch_size:
+            check_split_batches(trainer.accelerator, loader)
         loader._compare_accumulation(args.gradient_accumulation_steps, "Trainer's gradient_accumulation_steps")
     if checkpoint is not None:
         offer_states(checkpoint, args.process_index, _shardfeed_loaders(self), args.gradient_accumulation_steps)
@@ -85,27 +92,31 @@ def on_train_begin(
         resumes.begin_resume(
             resumes.TRAINER_ADVICE, between_epochs=float(state.epoch or 0).is_integer(), saved_progress=saved_progress
         )
-        _warn_if_position_shifted(getattr(self, "train_dataloader", None), state, args.gradient_accumulation_steps)
+        shift = _describe_shift(getattr(self, "train_dataloader", None), state, args.gradient_accumulation_steps)
+        if shift and checkpoint is not None and has_states(checkpoint):
+            refuse_resume(f"{shift} {resumes.IGNORE_DATA_SKIP_ADVICE}")
+        elif shift:  # the checkpoint was saved without shardfeed, and must keep loading as it did
+            warn(shift, ResumeWarning)
     return original(self, args, state, *extra_args, **kwargs)
 
 
-def _warn_if_position_shifted(loader: Any, state: Any, accumulation: int) -> None:
-    """Warn if Trainer will resume a DataLoader at a different position than the one in the checkpoint.
+def _describe_shift(loader: Any, state: Any, accumulation: int) -> str:
+    """Return a message if Trainer will resume a DataLoader at a different position than the checkpoint's, or "".
 
     Trainer finds its position by dividing the saved step by the current number of steps per epoch. If an epoch had
     7 steps and now has 6, a checkpoint from the end of the first epoch therefore skips the first step of the
     second.
 
     Before version 4.52, Trainer omits an epoch's incomplete last step from that number, although it trains on
-    those batches. The position then shifts even if nothing has changed, and a shift of one batch is enough for a
-    warning.
+    those batches. The position then shifts even if nothing has changed, and a shift of one batch is enough to
+    be reported.
     """
     if not needs_state(loader):
-        return
+        return ""
     try:
         batches = max(1, len(loader))
     except TypeError:  # without a length, Trainer doesn't divide the run into epochs
-        return
+        return ""
     has_incomplete_step = batches > accumulation and batches % accumulation != 0
     miscounts = has_incomplete_step and is_before("transformers", (4, 52))
     steps_per_epoch = batches // accumulation if miscounts else math.ceil(batches / accumulation)
@@ -116,11 +127,11 @@ def _warn_if_position_shifted(loader: Any, state: Any, accumulation: int) -> Non
     # With a different batch size, an epoch may drop or pad almost one more step. The same row is then at a slightly
     # different fraction of the epoch, and that difference grows from zero during the first epoch.
     tolerance = 1 if miscounts else max(1, accumulation * min(1, saved_epoch))
-    if abs(shift_in_batches) >= tolerance:
-        advice = _UPGRADE_ADVICE if miscounts else _SETTINGS_ADVICE
-        warn(
-            f"The checkpoint was saved at epoch {saved_epoch:g}, but Trainer will resume at epoch {resumed_epoch:g} "
-            f"and {'skip' if shift_in_batches > 0 else 'repeat'} the rows in between. Trainer assumes that the saved "
-            f"run also had {steps_per_epoch} steps per epoch. {advice}",
-            ResumeWarning,
-        )
+    if abs(shift_in_batches) < tolerance:
+        return ""
+    advice = _UPGRADE_ADVICE if miscounts else _SETTINGS_ADVICE
+    return (
+        f"The checkpoint was saved at epoch {saved_epoch:g}, but Trainer will resume at epoch {resumed_epoch:g} "
+        f"and {'skip' if shift_in_batches > 0 else 'repeat'} the rows in between. Trainer assumes that the saved "
+        f"run also had {steps_per_epoch} steps per epoch. {advice}"
+    )

@@ -7,7 +7,6 @@ from typing import Any
 
 from .._base.warning import ResumeWarning, warn
 from .._frameworks import trainer as trainers
-from .._frameworks.accelerate import SPLIT_BATCHES
 from .._running.samplers import yields_too_many_indices
 from .reader import Reader
 from .sampler import OwnSampler
@@ -78,7 +77,7 @@ def check_skip_count(saved_batches: int, requested_batches: int) -> None:
 
 
 def check_first_batch(
-    loader: object, batch_size: int | None, reader: Reader, sampler: OwnSampler | None, prepared: bool, batch: object
+    loader: object, reader: Reader, sampler: OwnSampler | None, prepared: bool, batch: object
 ) -> bool:
     """Warn about settings that Accelerate or Trainer would apply to a DataLoader, but not to a Loader.
 
@@ -88,7 +87,7 @@ def check_first_batch(
     trainer = trainers.calling_trainer()
     if trainer is None and not prepared:
         return False
-    problems = [] if trainer is None else list(_trainer_warnings(trainer, loader, batch_size, reader, sampler, batch))
+    problems = [] if trainer is None else list(_trainer_warnings(trainer, loader, reader, sampler, batch))
     if sampler is not None:
         problems.append(_unsharded_sampler_warning(sampler, reader.table["rows"], reader.place.world_size))
     for problem in filter(None, problems):
@@ -97,7 +96,7 @@ def check_first_batch(
 
 
 def _trainer_warnings(
-    trainer: Any, loader: object, batch_size: int | None, reader: Reader, sampler: OwnSampler | None, batch: object
+    trainer: Any, loader: object, reader: Reader, sampler: OwnSampler | None, batch: object
 ) -> Iterator[str]:
     """Compare the Trainer's settings with the Loader's. Each check yields a warning, or "" if it passes."""
     grouping = reader.source.files.groups if reader.source.files else ""  # set by pack() and bucket()
@@ -109,10 +108,6 @@ def _trainer_warnings(
     if not grouping:
         # The Trainer may expect its own sampler to choose each batch's rows.
         yield trainers.ignored_sampler_warning(trainer)
-    # split_batches means that the Trainer's batch size is to be divided among the ranks, which a Loader does not do.
-    each_rank_has_full_batch = reader.place.world_size > 1 and batch_size == trainer.args.per_device_train_batch_size
-    if each_rank_has_full_batch and trainer.accelerator.split_batches:
-        yield SPLIT_BATCHES
 
 
 def _unsharded_sampler_warning(sampler: OwnSampler, rows: int, world_size: int) -> str:

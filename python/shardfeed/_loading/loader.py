@@ -470,7 +470,7 @@ class Loader:
                     batch = finish(batch)
                 if not checked:
                     checked = True
-                    self._checked = advice.check_first_batch(self, self.batch_size, reader, self._own, self._prepared, batch)
+                    self._checked = advice.check_first_batch(self, reader, self._own, self._prepared, batch)
                 self._note_step(step, active, claim)
                 given = times.record_delivery(asked, is_first=given is None)
                 if shows_stats and times.batches == 1:
@@ -515,7 +515,7 @@ class Loader:
         if self._own is not None:
             epoch, skip, steps = self._own.resume(epoch, skip, digest, reader.table["rows"] if reader.source.skip_bad else 0, position.was_epoch_set())
         active = _frameworks.ActiveIteration(reader.request, reader.table, reader.place.world_size)
-        active.told_length = self._length if reader.place.world_size > 1 else None
+        _frameworks.resumes.note_iterator(self._times, active)
         claim = None
         if not named:
             claim = position.begin_iteration(active, reader, epoch, skip, digest, sampler_epoch)

@@ -100,6 +100,7 @@ class Times:
 
     def __init__(self) -> None:
         self.batches = 0
+        self.created_at = perf_counter()
         self.delivered_at = 0.0  # when the last batch was delivered
         self.wait = 0.0  # time that the training loop waited for batches
         self.work = 0.0  # time in the body of the training loop

@@ -1,4 +1,4 @@
-"""Each resume warning is accurate, and following its advice reproduces an uninterrupted run without a warning."""
+"""Each resume error or warning is accurate, and following its advice silently reproduces an uninterrupted run."""
 
 import pytest
 

@@ -105,7 +105,7 @@ def test_strict_mode_raises_only_for_resume_related_patches(loop, monkeypatch):
         with pytest.raises(shardfeed.ResumeWarning, match="not compatible with library"):
             installing.apply(patches._TRAINER_SAVES, "library")
     with pytest.warns(UserWarning, match="not compatible with library"):
-        installing.apply(patches._ACCELERATE_SCHEDULES, "library")
+        installing.apply(patches._ACCELERATE_GATHERS, "library")
 
 
 def test_missing_attribute_disables_all_patches_of_feature(loop):

@@ -1,4 +1,4 @@
-"""Resuming under a framework either matches an uninterrupted run exactly or warns."""
+"""Resuming under a framework either matches an uninterrupted run exactly, or reports that it cannot."""
 
 import random
 import warnings

@@ -1,4 +1,4 @@
-"""In strict mode, Trainer either resumes with the right rows or raises ResumeWarning, in every supported version."""
+"""Trainer either resumes with the right rows or raises an error, in every supported version."""
 
 
 def test_trainer_resumes_exactly_or_raises(launch, tmp_path):

@@ -15,6 +15,7 @@ from accelerate import Accelerator, DataLoaderConfiguration, skip_first_batches
 from common import fork_ranks
 from drop_in import SAVE_AT, Model, Rows, Stream, check_drop_in_replacement, forbid_pytorch_iterator
 from shardfeed import DataLoader
+from wrong_resumes import accepting_wrong_resume
 
 
 def train(run):
@@ -122,12 +123,15 @@ def check_resume_without_registering():
 
     accelerator, loader, _ = prepare()
     accelerator.load_state(f"step-{len(second)}")
-    with pytest.warns(UserWarning, match="will skip the first 1 batches of the next epoch"):
+    with pytest.raises(ValueError, match="will skip the first 1 batches of the next epoch"):
         skip_first_batches(loader, 1)
 
     accelerator, loader, _ = prepare(rows=30)
     accelerator.load_state("step-1")
-    with pytest.warns(UserWarning, match="cannot restore the order of this epoch"):
+    with pytest.raises(ValueError, match="cannot restore the order of this epoch"):
+        skip_first_batches(loader, 1)
+    accelerator.load_state("step-1")
+    with accepting_wrong_resume("cannot restore the order of this epoch"):
         assert len(feature_lists(skip_first_batches(loader, 1))) == len(loader) - 1
     for _ in loader:  # roll back to a checkpoint in the middle of an iteration
         accelerator.load_state(f"step-{len(second)}")

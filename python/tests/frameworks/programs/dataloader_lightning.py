@@ -16,6 +16,7 @@ from common import fork_ranks
 from drop_in import SAVE_AT, Model, Rows, Stream, check_drop_in_replacement, forbid_pytorch_iterator, start_launcher
 from shardfeed import DataLoader, Loader
 from shardfeed._base.oldest import is_before
+from wrong_resumes import refused_then_accepted
 
 logging.getLogger("lightning.pytorch").setLevel(logging.ERROR)
 
@@ -208,8 +209,11 @@ def check_two_ranks(rank, world):
         use_distributed_sampler=False,
     )
     # Only rank 0 can detect the changed batch size.
-    with pytest.warns(UserWarning, match="4 batches per epoch, but the loader now has 6"):
-        assert len(train_and_get_losses(world, DataLoader(Rows(), 2, shuffle=True), resume="plain-2/step=6.ckpt")) == 10
+    losses = refused_then_accepted(
+        "4 batches per epoch, but the loader now has 6",
+        lambda: train_and_get_losses(world, DataLoader(Rows(), 2, shuffle=True), resume="plain-2/step=6.ckpt"),
+    )
+    assert len(losses) == 10
     saver = ModelCheckpoint("tail", "{step}", every_n_train_steps=3, save_top_k=-1)
     train_and_get_losses(world, DataLoader(Rows(False, 31), 4, drop_last=True), callbacks=[saver])
     check_original_loader_tracks_rebuilt_loader(world)
@@ -292,10 +296,15 @@ def check_resume_with_changed_settings():
     # With two ranks, 31 rows are padded to four steps. With one rank, an epoch has only three steps, so this
     # checkpoint is at the end of the epoch.
     assert len(train_and_get_losses(1, DataLoader(Rows(False, 31), 8, drop_last=True), resume="tail/step=3.ckpt")) == 6
-    with pytest.warns(UserWarning, match="some rows will be repeated.*4 batches per epoch, but the loader now has 6"):
-        assert len(train_and_get_losses(1, DataLoader(Rows(), 4, shuffle=True), resume="plain-1/step=6.ckpt")) == 10
-    with pytest.warns(UserWarning, match="some rows will be repeated.*world size changed from 2 to 1"):
-        train_and_get_losses(1, DataLoader(Rows(), 6, shuffle=True), resume="plain-2/step=6.ckpt")
+    losses = refused_then_accepted(
+        "some rows will be repeated.*4 batches per epoch, but the loader now has 6",
+        lambda: train_and_get_losses(1, DataLoader(Rows(), 4, shuffle=True), resume="plain-1/step=6.ckpt"),
+    )
+    assert len(losses) == 10
+    refused_then_accepted(
+        "some rows will be repeated.*world size changed from 2 to 1",
+        lambda: train_and_get_losses(1, DataLoader(Rows(), 6, shuffle=True), resume="plain-2/step=6.ckpt"),
+    )
     assert len(train_and_get_losses(1, DataLoader(Rows(), 6, shuffle=True), resume="plain-2/epoch=0.ckpt")) == 8
     # The batch size may change between epochs.
     assert len(train_and_get_losses(1, DataLoader(Rows(), 4, shuffle=True), resume="plain-1/epoch=0.ckpt")) == 12

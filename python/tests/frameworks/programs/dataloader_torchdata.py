@@ -13,6 +13,7 @@ from torchdata.stateful_dataloader import StatefulDataLoader as TorchdataLoader
 
 from common import fork_ranks
 from shardfeed import DataLoader, StatefulDataLoader
+from wrong_resumes import refused_then_accepted
 
 ROWS = range(24)
 
@@ -56,8 +57,12 @@ def check_lightning(rank, world):
             rest = fit(make(StatefulDataLoader), resume=f"{name}/{point}.ckpt")
             assert rest == whole[done:], (name, point, rest, whole)
     for name, size in ("shuffled", 6), ("sharded", 3):  # load_state_dict rejects the first state, and iter the second
-        with pytest.warns(UserWarning, match="cannot resume in the middle.*state saved by torchdata"):
-            fit([StatefulDataLoader(ROWS, size, sampler=RandomSampler(ROWS))], resume=f"{name}/step=6.ckpt")
+        refused_then_accepted(
+            "cannot resume in the middle.*state saved by torchdata",
+            lambda name=name, size=size: fit(
+                [StatefulDataLoader(ROWS, size, sampler=RandomSampler(ROWS))], resume=f"{name}/step=6.ckpt"
+            ),
+        )
 
 
 def check_fabric(rank, world):

@@ -1,4 +1,4 @@
-"""Trigger each resume warning, follow its advice, and compare the result with an uninterrupted run.
+"""Trigger each resume error and warning, follow its advice, and compare the result with an uninterrupted run.
 
 The environment variable GROUP selects the checks whose names begin with check_GROUP. Each check runs in a separate
 directory, and each training run in a forked process.
@@ -17,6 +17,7 @@ import tempfile
 import warnings
 from functools import partial
 from pathlib import Path
+from unittest import mock
 
 import pytest
 import torch
@@ -31,13 +32,14 @@ SAVED_STEPS = BETWEEN, STEPS + 1, MIDDLE, 2 * STEPS - 1  # the steps after which
 NO_POSITION = "rows may be repeated or skipped"
 EARLIER_ORDER = "order of an earlier epoch"
 SKIPS_TWICE = "remove that code"
+REFUSED = "ValueError: "  # the prefix that distinguishes an error from a warning
 
 seen = []  # the batches that this process has trained on
 unpickled = []
 
 
 def run_in_fork(program, *arguments, **options):
-    """Call program in a forked process. Return the batches it trained on and shardfeed's warnings."""
+    """Call program in a forked process. Return the batches it trained on, and shardfeed's warnings and errors."""
 
     def child():
         messages, warn = [], warnings.warn
@@ -51,7 +53,10 @@ def run_in_fork(program, *arguments, **options):
         warnings.simplefilter("ignore")
         warnings.warn = record_warning
         torch.manual_seed(1)
-        program(*arguments, **options)
+        try:
+            program(*arguments, **options)
+        except ValueError as error:
+            messages.append(f"{REFUSED}{error}")
         theirs.send((seen, messages))
 
     fork = multiprocessing.get_context("fork")
@@ -93,8 +98,27 @@ def assert_warns(phrases, program, step, whole=None, **options):
     whole = whole or run_uninterrupted(program, **options)
     batches, messages = run_in_fork(program, step, **options)
     assert len(messages) == 1 and all(phrase in messages[0] for phrase in phrases), (step, options, messages)
+    assert not messages[0].startswith(REFUSED), (step, options, messages)
     assert batches != whole[step:], (step, options, "warned although the resume was exact")
     return whole
+
+
+def assert_refuses(phrases, program, step, whole=None, **options):
+    """Like assert_warns, but the resume must raise before its second step unless SHARDFEED_STRICT_RESUME is accept."""
+    whole = whole or run_uninterrupted(program, **options)
+    batches, messages = run_in_fork(program, step, **options)
+    expected = [REFUSED, *phrases, "SHARDFEED_STRICT_RESUME=accept"]
+    assert len(messages) == 1 and all(phrase in messages[0] for phrase in expected), (step, options, messages)
+    assert len(batches) <= (program is not train_lightning)  # the other programs record a batch before backward
+    with mock.patch.dict(os.environ, SHARDFEED_STRICT_RESUME="accept"):
+        return assert_warns(phrases, program, step, whole, **options)
+
+
+def assert_continues(program, step, **options):
+    """Assert that resuming from step raises no error, although it may warn. Return the batches it trained on."""
+    batches, messages = run_in_fork(program, step, **options)
+    assert not any(message.startswith(REFUSED) for message in messages), (step, options, messages)
+    return batches
 
 
 # Loader factories. They do not import shardfeed until they are called.
@@ -354,7 +378,7 @@ def check_unpickling_after_a_late_import():
     assert "shardfeed" not in sys.modules
     assert_exact(train_lightning, MIDDLE, make=shuffled)
     options = dict(make=shuffled, has_notes=True, **dict(weights_only=False) if has_weights_only() else {})
-    whole = assert_warns(
+    whole = assert_refuses(
         ["position was not restored", "Import shardfeed before you call fit"], train_lightning, MIDDLE, **options
     )
     assert_exact(train_lightning, MIDDLE, whole, imports_first=True, **options)
@@ -364,21 +388,22 @@ def check_unpickling_after_a_late_import():
 
 
 @scenario
-def check_accelerate_warns_if_position_is_not_restored():
+def check_accelerate_reports_if_position_is_not_restored():
     advice = [NO_POSITION, "Prepare the loader", "register_for_checkpointing", "remove any code that skips batches"]
-    assert_warns(advice, train_accelerate, MIDDLE, make=shuffled, prepares=False)
-    assert_warns(advice, train_accelerate, MIDDLE, make=shuffled, continues=True)
-    assert_warns(advice, train_accelerate, MIDDLE, make=loader)
+    assert_refuses(advice, train_accelerate, MIDDLE, make=shuffled, prepares=False)
+    assert_refuses(advice, train_accelerate, MIDDLE, make=shuffled, continues=True)
+    assert_refuses(advice, train_accelerate, MIDDLE, make=loader)
     for make in shuffled, loader:
         assert_exact(train_accelerate, MIDDLE, make=make, registers=True)
 
 
 @scenario
-def check_accelerate_warns_if_batches_are_skipped_twice():
+def check_accelerate_reports_if_batches_are_skipped_twice():
     for make in shuffled, loader:
         whole = run_uninterrupted(train_accelerate, make=make, registers=True)
         for step in STEPS + 1, MIDDLE, 2 * STEPS - 1:  # the last case skips more batches than remain
-            assert_warns([SKIPS_TWICE], train_accelerate, step, whole, make=make, registers=True, continues=True)
+            check = assert_warns if step == STEPS + 1 else assert_refuses  # one extra batch may only be prefetched
+            check([SKIPS_TWICE], train_accelerate, step, whole, make=make, registers=True, continues=True)
             assert_exact(train_accelerate, step, whole, make=make, registers=True)
 
 
@@ -400,7 +425,7 @@ def check_accelerate_manual_skip_on_prepared_loader():
     whole = run_uninterrupted(train_accelerate, make=loader, sets_epoch=True)
     for step in MIDDLE, 2 * STEPS - 1:
         assert_exact(train_accelerate, step, whole, make=loader, sets_epoch=True, continues=True)
-    assert_warns(
+    assert_refuses(
         ["Some rows will be repeated, because training resumes", "Pass the number of batches"],
         train_accelerate,
         2 * STEPS - 1,
@@ -420,7 +445,7 @@ def check_accelerate_resume_between_epochs():
     for make in by_epoch, loader:
         assert_exact(train_accelerate, BETWEEN, make=make, prepares=False, sets_epoch=True, saves_in_loop=True)
     for make in with_private_generator, loader:
-        assert_warns(
+        assert_refuses(
             [EARLIER_ORDER, "register_for_checkpointing"], train_accelerate, BETWEEN, make=make, prepares=False
         )
         assert_exact(train_accelerate, BETWEEN, make=make, registers=True)
@@ -441,7 +466,7 @@ def check_accelerate_resume_with_different_world_size():
         content = json.loads(file.read_text())
         content["world_size"] = content["progress"]["world_size"] = 2
         file.write_text(json.dumps(content))
-    assert_warns([NO_POSITION], train_accelerate, MIDDLE, whole, make=by_epoch, prepares=False, continues=True)
+    assert_refuses([NO_POSITION], train_accelerate, MIDDLE, whole, make=by_epoch, prepares=False, continues=True)
     assert_warns([EARLIER_ORDER], train_accelerate, BETWEEN, whole, make=by_epoch, prepares=False)
     assert_exact(train_accelerate, BETWEEN, whole, make=by_epoch, prepares=False, sets_epoch=True)
 
@@ -456,19 +481,122 @@ def check_accelerate_checkpoint_without_progress():
 
 
 @scenario
-def check_accelerate_warns_about_skip_after_epoch_end():
-    whole = assert_warns(
+def check_accelerate_reports_about_skip_after_epoch_end():
+    whole = assert_refuses(
         ["first 1 batches of the next epoch", "Pass num_batches=0"], train_accelerate, BETWEEN, make=shuffled, skips=1
     )
     assert_exact(train_accelerate, BETWEEN, whole, make=shuffled, skips=0)
 
 
 @scenario
-def check_accelerate_warns_if_dataset_changed():
+def check_accelerate_reports_if_dataset_changed():
     whole = run_uninterrupted(train_accelerate, make=shuffled)
     advice = ["cannot restore the order of this epoch", "same dataset, sampler and global batch size"]
-    assert_warns(advice, train_accelerate, MIDDLE, whole, make=partial(shuffled, range(20)), skips=MIDDLE - STEPS)
+    assert_refuses(advice, train_accelerate, MIDDLE, whole, make=partial(shuffled, range(20)), skips=MIDDLE - STEPS)
     assert_exact(train_accelerate, MIDDLE, whole, make=shuffled, skips=MIDDLE - STEPS)
+
+
+# Programs that are right although no position is restored
+
+
+class OffsetSampler(torch.utils.data.Sampler):
+    """A sampler that the program itself positions, and whose length does not reveal that."""
+
+    def __init__(self, first_batch):
+        self.epoch, self.offset = 0, 2 * first_batch
+
+    def set_epoch(self, epoch):
+        self.epoch = epoch
+
+    def __len__(self):
+        return len(ROWS)
+
+    def __iter__(self):
+        offset, self.offset = self.offset, 0
+        return iter(torch.randperm(len(ROWS), generator=torch.Generator().manual_seed(self.epoch)).tolist()[offset:])
+
+
+def make_accelerator():
+    import accelerate
+
+    accelerator = accelerate.Accelerator(cpu=True)
+    accelerator.prepare(torch.optim.SGD([torch.ones(1, requires_grad=True)], 1))
+    return accelerator
+
+
+def train_on(accelerator, batch):
+    seen.append(batch.tolist())
+    accelerator.backward(torch.ones((), requires_grad=True))
+
+
+@scenario
+def check_accelerate_allows_program_that_restores_its_own_position():
+    def with_offset(first_batch):
+        return lambda: ours().DataLoader(ROWS, 2, sampler=OffsetSampler(first_batch))
+
+    options = dict(prepares=False, sets_epoch=True)
+    whole = run_uninterrupted(train_accelerate, make=with_offset(0), **options)
+    assert assert_continues(train_accelerate, MIDDLE, make=with_offset(MIDDLE - STEPS), **options) == whole[MIDDLE:]
+    assert_refuses([NO_POSITION], train_accelerate, MIDDLE, whole, make=with_offset(0), **options)
+    for make in in_order, by_epoch:
+        assert_exact(train_accelerate, MIDDLE, make=make, skips=MIDDLE - STEPS, **options)
+
+
+@scenario
+def check_accelerate_allows_loop_that_leaves_each_epoch_early():
+    def train(start, make, saves_in_loop):
+        accelerator, batches = make_accelerator(), make()
+        if start:
+            accelerator.load_state(f"step-{start}")
+        for epoch in range(start // 2, 4):
+            set_epoch(batches, epoch)
+            for number, batch in enumerate(batches):
+                train_on(accelerator, batch)
+                if number == 1:
+                    if saves_in_loop:
+                        accelerator.save_state(f"step-{2 * epoch + 2}")
+                    break
+            if not saves_in_loop:
+                accelerator.save_state(f"step-{2 * epoch + 2}")
+
+    for make in shuffled, by_epoch, loader:
+        for step, saves_in_loop in (2, False), (4, True):
+            options = dict(make=make, saves_in_loop=saves_in_loop)
+            whole = run_uninterrupted(train, **options)
+            assert assert_continues(train, step, **options) == whole[step:], (step, options)
+
+
+@scenario
+def check_accelerate_allows_the_same_order_in_every_epoch():
+    for options in dict(make=by_epoch), dict(make=with_private_generator, renews=True):
+        whole = run_uninterrupted(train_accelerate, prepares=False, **options)
+        assert assert_continues(train_accelerate, BETWEEN, prepares=False, **options) == whole[BETWEEN:]
+
+
+@scenario
+def check_accelerate_allows_evaluation_fine_tuning_and_rollback():
+    def evaluate_and_start_new_run(step):
+        accelerator = make_accelerator()
+        accelerator.load_state(f"step-{step}")
+        assert len(list(shuffled())) == STEPS
+        other = make_accelerator()
+        for batch in shuffled():
+            train_on(other, batch)
+
+    def roll_back(step):
+        accelerator = make_accelerator()
+        for number, batch in enumerate(shuffled()):
+            train_on(accelerator, batch)
+            if number == 0:
+                accelerator.load_state(f"step-{step}")
+
+    run_uninterrupted(train_accelerate, make=shuffled, prepares=False)
+    for program in evaluate_and_start_new_run, roll_back:
+        assert len(assert_continues(program, MIDDLE)) == STEPS
+    for make in shuffled, loader:
+        run_uninterrupted(train_accelerate, make=make, prepares=False)
+        for step in MIDDLE, BETWEEN:
+            assert len(assert_continues(train_accelerate, step, make=partial(make, range(8)), prepares=False)) == 8
 
 
 # Switching from torchdata
@@ -479,7 +607,7 @@ def check_torchdata_checkpoint_in_accelerate():
     stock = torch.utils.data.DataLoader
     for theirs, make in (partial(stock, ROWS, 2, shuffle=True), shuffled), (partial(by_epoch, kind=stock), by_epoch):
         whole = run_uninterrupted(train_accelerate, make=theirs, sets_epoch=True, use_stateful_dataloader=True)
-        assert_warns(
+        assert_refuses(
             ["position cannot be restored", "saved at the end of an epoch"],
             train_accelerate,
             MIDDLE,
@@ -507,13 +635,13 @@ def check_torchdata_checkpoint_in_lightning():
 
 
 @scenario
-def check_trainer_warns_if_position_is_not_restored():
+def check_trainer_reports_if_position_is_not_restored():
     def with_generator(rows):
         return ours().DataLoader(rows, 2, shuffle=True, generator=torch.Generator().manual_seed(5))
 
     advice = "return either a Loader or a map-style DataLoader prepared with accelerator.prepare"
-    whole = assert_warns([NO_POSITION, advice], train_hf_trainer, MIDDLE, make=with_generator)
-    assert_warns([EARLIER_ORDER, advice], train_hf_trainer, BETWEEN, whole, make=with_generator)
+    whole = assert_refuses([NO_POSITION, advice], train_hf_trainer, MIDDLE, make=with_generator)
+    assert_refuses([EARLIER_ORDER, advice], train_hf_trainer, BETWEEN, whole, make=with_generator)
     for options in dict(make=with_generator, prepares=True), dict(make=loader):
         whole = run_uninterrupted(train_hf_trainer, **options)
         assert_exact(train_hf_trainer, BETWEEN, whole, **options)
@@ -530,14 +658,14 @@ def check_trainer_resume_between_epochs_is_exact():
 
 
 @scenario
-def check_fabric_warns_if_position_is_not_restored():
+def check_fabric_reports_if_position_is_not_restored():
     advice = ["into the state that you pass to fabric.save and fabric.load", "remove any code that skips batches"]
     for make in with_private_generator, by_epoch, loader:
-        whole = assert_warns([NO_POSITION, *advice], train_fabric, MIDDLE, make=make, continues=True)
-        assert_warns([EARLIER_ORDER, *advice], train_fabric, BETWEEN, whole, make=make)
+        whole = assert_refuses([NO_POSITION, *advice], train_fabric, MIDDLE, make=make, continues=True)
+        assert_refuses([EARLIER_ORDER, *advice], train_fabric, BETWEEN, whole, make=make)
         whole = run_uninterrupted(train_fabric, make=make, in_state=True)
-        for step in STEPS + 1, MIDDLE:
-            assert_warns([SKIPS_TWICE], train_fabric, step, whole, make=make, in_state=True, continues=True)
+        for step, check in (STEPS + 1, assert_warns), (MIDDLE, assert_refuses):
+            check([SKIPS_TWICE], train_fabric, step, whole, make=make, in_state=True, continues=True)
         for step in BETWEEN, STEPS + 1, MIDDLE:
             assert_exact(train_fabric, step, whole, make=make, in_state=True)
 
@@ -563,12 +691,12 @@ def check_fabric_checkpoint_without_progress():
 
 
 @scenario
-def check_lightning_warns_about_wrapped_loader():
+def check_lightning_reports_about_wrapped_loader():
     for make in shuffled, loader:
-        assert_warns(
+        assert_refuses(
             [NO_POSITION, "without a wrapper"], train_lightning, MIDDLE, make=lambda make=make: Wrapper(make())
         )
-        assert_warns(
+        assert_refuses(
             [EARLIER_ORDER, "without a wrapper"],
             train_lightning,
             BETWEEN,
@@ -580,7 +708,7 @@ def check_lightning_warns_about_wrapped_loader():
 
 
 @scenario
-def check_lightning_warns_about_inexact_mid_epoch_resume():
+def check_lightning_reports_about_inexact_mid_epoch_resume():
     advice = ["cannot resume in the middle of this epoch", "resume from the end of an epoch"]
     whole = run_uninterrupted(train_lightning, make=partial(by_epoch, kind=torch.utils.data.DataLoader))
     assert_warns([*advice, "does not contain the DataLoader's state"], train_lightning, MIDDLE, whole, make=by_epoch)
@@ -588,21 +716,21 @@ def check_lightning_warns_about_inexact_mid_epoch_resume():
 
     run_uninterrupted(train_lightning, make=by_epoch)
     larger = partial(by_epoch, batch_size=3)
-    assert_warns(advice, train_lightning, MIDDLE, whole, make=larger)
+    assert_refuses(advice, train_lightning, MIDDLE, whole, make=larger)
     batches, messages = run_in_fork(train_lightning, BETWEEN, make=larger)
     assert (sum(batches, []), messages) == (sum(whole[BETWEEN:], []), [])
 
 
 @scenario
-def check_lightning_warns_if_seed_changed():
+def check_lightning_reports_if_seed_changed():
     whole = run_uninterrupted(train_lightning, make=loader)
     advice = ["next epoch may use a different sample order", "same data and arguments"]
-    assert_warns(advice, train_lightning, BETWEEN, whole, make=partial(loader, seed=1))
+    assert_refuses(advice, train_lightning, BETWEEN, whole, make=partial(loader, seed=1))
     assert_exact(train_lightning, BETWEEN, whole, make=loader)
 
 
 @scenario
-def check_lightning_warns_if_max_steps_ended_stream_epoch():
+def check_lightning_reports_if_max_steps_ended_stream_epoch():
     def fit(start, steps=STEPS, length=2 * STEPS, every=None):
         module = make_module(lambda: loader(ours().Stream("rows.jsonl", dict, length, window=4)))
         trainer = make_lightning_trainer(saves=dict(every_n_train_steps=every), max_steps=steps)
@@ -611,7 +739,7 @@ def check_lightning_warns_if_max_steps_ended_stream_epoch():
     Path("rows.jsonl").write_text("".join(f'{{"id": {row}}}\n' for row in range(40)))
     whole = run_uninterrupted(fit)
     run_uninterrupted(fit, steps=2)
-    assert_warns(["ended epoch 0 after 2 of 6 batches", "every_n_train_steps", "without a length"], fit, 2, whole)
+    assert_refuses(["ended epoch 0 after 2 of 6 batches", "every_n_train_steps", "without a length"], fit, 2, whole)
     for change in dict(every=2), dict(length=None):
         run_uninterrupted(fit, steps=2, **change)
         assert_exact(fit, 2, whole, **change)

@@ -23,6 +23,7 @@ from common import fork_ranks
 from scenarios import scenario
 from shardfeed import Dataset, Loader, mix, write
 from trainer_run import train_with_trainer
+from wrong_resumes import refused_then_accepted
 
 logging.getLogger("lightning.pytorch").setLevel(logging.ERROR)
 warnings.filterwarnings(
@@ -165,8 +166,10 @@ def lightning_default_checkpoint_restores_loader():
         train_with_lightning(make_loader(OTHER, allow_changes=False), **second, reload_dataloaders_every_n_epochs=1)
         == expected_batches([(OTHER, 16)])[8:]
     )
-    with pytest.warns(UserWarning, match="next epoch may use a different sample order"):
-        assert train_with_lightning(Loader("c", 4), **second) == take(Loader("c", 4), 30)[15:]
+    rest = refused_then_accepted(
+        "next epoch may use a different sample order", lambda: train_with_lightning(Loader("c", 4), **second)
+    )
+    assert rest == take(Loader("c", 4), 30)[15:]
 
 
 @scenario

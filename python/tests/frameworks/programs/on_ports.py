@@ -1,12 +1,12 @@
 """Check that a Loader can replace a DataLoader in Accelerate, Trainer and Lightning, or warns with advice."""
 
 import contextlib
-import itertools
 import os
 import warnings
 from unittest import mock
 
 import lightning
+import pytest
 import torch
 import torch.distributed as dist
 import torch.distributed.checkpoint as checkpoint
@@ -17,7 +17,6 @@ from accelerate.utils import DeepSpeedPlugin
 from lightning.fabric.strategies import ModelParallelStrategy
 from lightning.pytorch.strategies import DDPStrategy
 from torch.distributed.device_mesh import init_device_mesh
-from torch.optim import lr_scheduler
 from torch.utils.data import BatchSampler, DataLoader, DistributedSampler, RandomSampler
 
 from common import fork_ranks
@@ -29,7 +28,7 @@ from with_transformers import ShardTrainer
 @contextlib.contextmanager
 def capture_loader_warnings():
     """Yield a list that is filled with the Loader's warning messages when the with block exits."""
-    phrases = "a Loader", "A Loader", "without its saved state", "The Loader's length", "Documents packed"
+    phrases = "a Loader", "A Loader", "without its saved state", "Documents packed"
     messages = []
     with warnings.catch_warnings(record=True) as caught:
         warnings.simplefilter("always")
@@ -65,31 +64,8 @@ def gather_from_ranks(value):
     return values
 
 
-SCHEDULES = [
-    lambda optimizer, steps: lr_scheduler.LambdaLR(optimizer, lambda step: max(0, 1 - step / steps)),
-    lambda optimizer, steps: lr_scheduler.CosineAnnealingLR(optimizer, steps),
-    lambda optimizer, steps: transformers.get_cosine_schedule_with_warmup(optimizer, 1, steps),
-]
-
-
 @scenario
-def warns_if_lr_schedule_is_too_short():
-    accelerator, loader = Accelerator(), make_loader()
-    for schedule_of, epochs, factor in itertools.product(SCHEDULES, (2, 3), (1, 2)):
-        optimizer = torch.optim.SGD([torch.zeros(1, requires_grad=True)], 1.0)
-        schedule = schedule_of(optimizer, epochs * len(loader) * factor)
-        optimizer, loader, schedule = accelerator.prepare(optimizer, loader, schedule)
-        batches = itertools.chain.from_iterable([loader] * epochs)
-        at_once = epochs == 3
-        with warns_once("len(loader) * accelerator.num_processes") if factor == 1 else does_not_warn():
-            for _ in itertools.islice(batches, 1 if at_once and factor == 1 else None):
-                optimizer.step()
-                schedule.step()
-        del batches
-
-
-@scenario
-def warns_about_unsharded_sampler_and_split_batches(rank):
+def warns_about_unsharded_sampler(rank):
     accelerator = Accelerator()
     same = {"sampler": range(16)}, {"size": 1, "batch_sampler": BatchSampler(RandomSampler(range(16)), 3, False)}
     shards = (
@@ -104,8 +80,26 @@ def warns_about_unsharded_sampler_and_split_batches(rank):
             rows(loader)
     with does_not_warn():
         rows(make_loader(sampler=range(16)))  # each rank evaluates all rows
-    with warns_once("split_batches"):
-        Accelerator(dataloader_config=DataLoaderConfiguration(split_batches=True)).prepare(make_loader())
+
+
+@scenario
+def split_batches_is_rejected():
+    splitting = Accelerator(dataloader_config=DataLoaderConfiguration(split_batches=True))
+    with pytest.raises(ValueError, match="Disable split_batches and divide batch_size"):
+        splitting.prepare(make_loader(size=4))
+    assert [len(batch) for batch in Accelerator().prepare(make_loader(size=2))] == [2] * 4
+    assert len(rows(splitting.prepare(make_loader(size=4, rank=0, world_size=1)))) == 4  # each rank reads all rows
+
+    data = [{"input_ids": torch.tensor([i])} for i in range(16)]
+    with pytest.raises(ValueError, match="Disable split_batches"):
+        train(Loader(data, 2, num_workers=0), accelerator_config={"split_batches": True})
+    train(Loader(data, 1, num_workers=0), accelerator_config={"split_batches": True})  # the batch is already divided
+
+
+@scenario
+def split_batches_is_allowed_on_one_rank():
+    splitting = Accelerator(dataloader_config=DataLoaderConfiguration(split_batches=True))
+    assert rows(splitting.prepare(make_loader())) == rows(make_loader())
 
 
 @scenario
@@ -187,7 +181,6 @@ def warns_about_ignored_trainer_options():
         ("DistributedSampler", {"sampler": range(16)}, {}),
         ("group_by_length", {}, by_length),
         ("python -m shardfeed", {}, {"kind": GroupingTrainer}),
-        ("split_batches", {}, {"accelerator_config": {"split_batches": True}}),
         ("", {"sampler": DistributedSampler(data)}, by_length),
         ("", {}, {}),
     ]:
@@ -277,10 +270,11 @@ def prepare_moves_batches_to_device():
 
 def check(rank, world):
     if world == 1:
+        split_batches_is_allowed_on_one_rank()
         prepare_moves_batches_to_device()
         return
-    warns_if_lr_schedule_is_too_short()
-    warns_about_unsharded_sampler_and_split_batches(rank)
+    warns_about_unsharded_sampler(rank)
+    split_batches_is_rejected()
     deepspeed_receives_batch_size()
     distributed_checkpoint_verifies_sampler(rank)
     loader_uses_accelerate_device_mesh(rank)

@@ -1,7 +1,7 @@
 """Check that each framework resumes each loader class, wherever the loader is imported and created.
 
 This process never imports shardfeed. Each run is a forked process, which must either read the same rows as an
-uninterrupted run or issue a warning.
+uninterrupted run, raise an error, or issue a warning.
 """
 
 import importlib
@@ -183,19 +183,19 @@ TABLE = [
     (train_with_lightning, "setup", "exact", "exact"),
     (train_with_lightning, "train_dataloader", "exact", "exact"),
     (train_with_lightning, "schedule", "exact", "exact"),
-    (train_with_lightning, "wrapped", "warns", "warns"),
+    (train_with_lightning, "wrapped", "raises", "raises"),
     (train_with_lightning, "was PyTorch's", "warns", "warns"),
     (train_with_trainer, "prepared", "exact", "exact"),
-    (train_with_trainer, "unprepared", "warns", "exact"),
+    (train_with_trainer, "unprepared", "raises", "exact"),
     (train_with_trl, "prepared", "exact", "exact"),
-    (train_with_trl, "unprepared", "warns", "exact"),
+    (train_with_trl, "unprepared", "raises", "exact"),
     (train_with_accelerate, "registered", "exact", "exact"),
     (train_with_accelerate, "skipping", "exact", "exact"),
-    (train_with_accelerate, "only prepared", "warns", "warns"),
-    (train_with_accelerate, "after load", "warns", "exact"),
+    (train_with_accelerate, "only prepared", "raises", "raises"),
+    (train_with_accelerate, "after load", "raises", "exact"),
     (train_with_accelerate, "weights", "silent", "silent"),
     (train_with_fabric, "in state", "exact", "exact"),
-    (train_with_fabric, "left out", "warns", "warns"),
+    (train_with_fabric, "left out", "raises", "raises"),
     (train_with_fabric, "weights", "silent", "silent"),
 ]
 
@@ -218,7 +218,10 @@ def run(framework, place, name, import_style, resumes):
     torch.manual_seed(1)
     with warnings.catch_warnings(record=True) as caught:
         warnings.simplefilter("always")
-        framework(make, place, resumes)
+        try:
+            framework(make, place, resumes)
+        except ValueError as error:
+            return None, [str(error)]
     messages = [str(each.message) for each in caught]
     phrases = "rows", "shuffle order", "epoch will be repeated", "not resume from the saved position", "shardfeed "
     return seen, [text for text in messages if any(phrase in text for phrase in phrases)]
@@ -240,7 +243,15 @@ def check(framework, place, name, outcome, import_styles):
     assert len(want) == 3 * STEPS and not messages, (framework, place, name, messages)
     for import_style in import_styles:
         got, messages = run_in_fork(framework, place, name, import_style, True)
-        if len(messages) != (outcome == "warns") or (outcome == "exact" and got != want[STOP:]):
+        if got is None:
+            result = "raises" if "without the loader's position" in messages[0] else "fails"
+        else:
+            result = {0: "silent", 1: "warns"}.get(len(messages))
+        if outcome == "exact":
+            is_expected = result == "silent" and got == want[STOP:]
+        else:  # shardfeed can read the checkpoint's progress only if it is imported before load_state
+            is_expected = result == ("warns" if (place, import_style) == ("after load", "hydra") else outcome)
+        if not is_expected:
             failures.append((framework.__name__, place, name, import_style, got, want[STOP:], messages))
 
 

@@ -14,6 +14,7 @@ from lightning.pytorch.callbacks import ModelCheckpoint
 from common import fork_ranks
 from shardfeed import Loader, Stream
 from trainer_run import train_with_trainer
+from wrong_resumes import refused_then_accepted
 
 logging.getLogger("lightning.pytorch").setLevel(logging.ERROR)
 
@@ -88,8 +89,10 @@ def check_one_rank(rank, world):
     check_resume(train_with_accelerate, LENGTH, [10, 12])
     check_resume(train_with_lightning, None, [3, 6], at_epoch_end=True, as_list=True, limit_train_batches=3)
     train_with_lightning(make_loader(LENGTH), 0, 3, at_epoch_end=True)
-    with pytest.warns(UserWarning, match="ended epoch 0 after 3 of 5 batches"):
-        assert train_with_lightning(make_loader(LENGTH), 3, 5) == WANT[5:7]
+    rest = refused_then_accepted(
+        "ended epoch 0 after 3 of 5 batches", lambda: train_with_lightning(make_loader(LENGTH), 3, 5)
+    )
+    assert rest == WANT[5:7]
     check_resume(train_with_accelerate, None, [7, 12], skips=True)
     with pytest.warns(UserWarning, match="skip 3 batches, because its saved state says to resume after 12"):
         accelerator, loader = Accelerator(), make_loader()

@@ -1,4 +1,4 @@
-"""With SHARDFEED_STRICT_RESUME, Trainer raises an error if and only if it would resume at the wrong position."""
+"""Even with SHARDFEED_STRICT_RESUME=1, Trainer raises an error if and only if it would resume at the wrong position."""
 
 import os
 
@@ -8,8 +8,8 @@ from transformers import Trainer, TrainingArguments
 
 from common import fork_ranks
 from drop_in import start_launcher
-from shardfeed import ResumeWarning
 from shardfeed._base.oldest import is_before
+from wrong_resumes import accepting_wrong_resume
 
 
 def train(folder, length, resume=None, accumulation=2):
@@ -46,20 +46,19 @@ def check(rank, world):
             rest = [(at, row) for at, row in whole if at >= step]
             os.environ["SHARDFEED_STRICT_RESUME"] = "1"
             if length == 36 and is_before("transformers", (4, 52)):
-                with pytest.raises(ResumeWarning, match="does not count an incomplete step"):
+                with pytest.raises(ValueError, match="does not count an incomplete step"):
                     train(folder, length, resume=step)
-                del os.environ["SHARDFEED_STRICT_RESUME"]
-                with pytest.warns(ResumeWarning):
+                with accepting_wrong_resume("does not count an incomplete step"):
                     assert train(folder, length, resume=step)[0] != rest[0]
             else:
                 # Compare only the rows: version 4.52 misses the incomplete optimizer step of a resumed epoch.
                 assert [row for _, row in train(folder, length, resume=step)] == [row for _, row in rest]
 
-    os.environ["SHARDFEED_STRICT_RESUME"] = "1"
-    with pytest.raises(ResumeWarning, match="saved at epoch 1, but Trainer will resume at epoch 1.33333 and skip"):
+    del os.environ["SHARDFEED_STRICT_RESUME"]
+    with pytest.raises(ValueError, match="saved at epoch 1, but Trainer will resume at epoch 1.33333 and skip"):
         train("32", 24, resume=4)
     for accumulation, effect in (1, "0.125 and repeat"), (4, "0.5 and skip"):
-        with pytest.raises(ResumeWarning, match=f"saved at epoch 0.25, but Trainer will resume at epoch {effect}"):
+        with pytest.raises(ValueError, match=f"saved at epoch 0.25, but Trainer will resume at epoch {effect}"):
             train("32", 32, resume=1, accumulation=accumulation)
 
 
