@@ -42,6 +42,7 @@ func TestScripts(t *testing.T) {
 			dir, err := filepath.Abs("../../shards/testdata/huggingface")
 			env.Setenv(testenv.IsolatedVariable, "1")
 			env.Setenv("GORACE", os.Getenv("GORACE"))
+			env.Setenv("SHARDFEED_TOKEN", os.Getenv("SHARDFEED_TOKEN"))
 			env.Setenv("GOGC", os.Getenv("GOGC"))
 			env.Setenv("SHARDFEED_CACHE", filepath.Join(env.WorkDir, ".cache")) // scripts have no home directory
 			env.Setenv("SLASHWORK", filepath.ToSlash(env.WorkDir))              // $WORK as it appears in messages

@@ -113,6 +113,7 @@ func TestClusterLaunchers(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
 			script, env := c.start(t)
+			env = append(env, "SHARDFEED_TOKEN=", "XDG_CONFIG_HOME="+t.TempDir()) // the ranks use the default secret
 			dir, processes := makeClusterWorkDir(t, data), newProcessRegistry(t)
 			run := func(more ...string) (*exec.Cmd, *outputWatcher) {
 				cmd, out := exec.Command("sh", "-c", script), &outputWatcher{steps: make(chan struct{})}

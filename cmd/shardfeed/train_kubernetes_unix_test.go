@@ -111,6 +111,8 @@ func TestKubernetesExamples(t *testing.T) {
 					v.Value = "127.0.0.1"
 				case v.Name == "MASTER_PORT":
 					v.Value = port
+				case v.Name == "SHARDFEED_TOKEN" || v.Name == "SHARDFEED_RDZV_SECRET": // from a Kubernetes secret
+					v.Value = "the secret of this job"
 				}
 				cmd.Env = append(cmd.Env, v.Name+"="+v.Value)
 			}

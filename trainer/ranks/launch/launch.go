@@ -59,7 +59,8 @@ type Config struct {
 	// MeetTimeout limits how long the launchers wait for each other. 0 means 5
 	// minutes.
 	MeetTimeout time.Duration
-	// Secret is a long random string that every node must know in order to join.
+	// Secret is a long random string that every node must know in order to join. "" means the default of
+	// rendezvous.Join: SHARDFEED_TOKEN, or else a secret in the home directory, which the nodes must then share.
 	Secret string
 
 	// MaxRestarts is the maximum number of times that Run restarts all ranks after a failure.

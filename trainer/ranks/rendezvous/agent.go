@@ -40,7 +40,7 @@ func (s *Store) dialAgent(ctx context.Context) (reply wire.Message, retryErr, er
 			s.world.Agent, err)
 	}
 	s.world.Addr = info.Addr
-	s.secrets = wire.Secrets{Run: info.Secret, Token: s.world.Token}
+	s.secrets = wire.Secrets{Run: info.Secret, Token: s.token.value}
 	s.link, reply, retryErr = wire.Dial(ctx, info.Addr, s.world.helloMessage(), s.secrets)
 	return reply, retryErr, s.checkRejection(reply)
 }

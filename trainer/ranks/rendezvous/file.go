@@ -105,7 +105,7 @@ func (s *Store) dialFile(ctx context.Context) (reply wire.Message, retryErr, err
 		cancel()
 	}()
 	s.world.Addr = info.Addr
-	s.secrets = wire.Secrets{Run: info.Secret, Token: s.world.Token}
+	s.secrets = wire.Secrets{Run: info.Secret, Token: s.token.value}
 	s.link, reply, retryErr = wire.Dial(ctx, info.Addr, s.world.helloMessage(), s.secrets)
 	switch {
 	case retryErr == nil && reply.Kind != "stranger":

@@ -14,7 +14,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"log/slog"
 	"net"
 	"os"
 	"syscall"
@@ -43,7 +42,7 @@ type World struct {
 	// one machine, they can find rank 0 by Job alone.
 	Job string
 	// Token is a secret that must be the same on all ranks. Rank 0 rejects
-	// ranks that have a different token.
+	// ranks that have a different token. [Join] describes the default.
 	Token string
 	// ListenFD is a file descriptor of an open listener for Addr, which rank 0
 	// inherits from the launcher. If it is 0, rank 0 opens the port itself.
@@ -69,6 +68,13 @@ const (
 //
 // If Addr is a loopback address, rank 0 listens only there, and otherwise on
 // its port on all interfaces. Join closes ListenFD.
+//
+// Only ranks that know the run's secret can join. Without a Token or a File,
+// that is the variable SHARDFEED_TOKEN, or else a random secret that Join keeps
+// in the private file shardfeed/secret, below [os.UserConfigDir]. If it cannot
+// write there, it uses the directory for temporary files. So ranks on machines
+// that don't share a home directory need a token. Rank 0 keeps waiting after it
+// has rejected a process.
 //
 // With File, rank 0 listens on a free port, on loopback if all ranks are on
 // this machine. The file contains the address and a new secret, and only its
@@ -105,6 +111,9 @@ func Join(ctx context.Context, w World) (*Store, error) {
 	defer cancel()
 	timeoutText := "within " + timeout.Round(100*time.Millisecond).String()
 	s := newStore(w)
+	if err := s.setDefaultToken(); err != nil {
+		return nil, err
+	}
 	w.report("join", w.Rank)
 	connect := s.dial
 	if w.Rank == 0 {
@@ -180,7 +189,7 @@ func (s *Store) serve(ctx context.Context, _ string) (reply wire.Message, err er
 	if s.world.File+s.world.Agent != "" {
 		info = addrfile.New(hostname(), os.Getpid())
 	}
-	s.secrets = wire.Secrets{Run: cmp.Or(info.Secret, s.world.Job), Token: s.world.Token}
+	s.secrets = wire.Secrets{Run: cmp.Or(info.Secret, s.world.Job), Token: s.token.value}
 	s.server = server.New(s.world.helloMessage(), s.secrets)
 	s.link = s.server.Pipe()
 	reply, err = s.link.Handshake(s.world.helloMessage(), s.secrets)
@@ -202,11 +211,6 @@ func (s *Store) listen(ctx context.Context, info addrfile.File) error {
 	l, err := s.world.listen()
 	if err != nil {
 		return err
-	}
-	if info.Secret+s.world.Token == "" && !launchers.IsLoopback(l.Addr().String()) {
-		slog.Warn("the rendezvous port is unauthenticated, so anyone who can reach it can join the run; "+
-			"set SHARDFEED_TOKEN to the same long, random value on all nodes "+
-			"(if you use shardfeed launch, set SHARDFEED_RDZV_SECRET instead)", "port", l.Addr().(*net.TCPAddr).Port)
 	}
 	if err := s.server.Listen(l); err != nil || info.Secret == "" {
 		return err
@@ -265,6 +269,13 @@ func (s *Store) dial(ctx context.Context, timeoutText string) (reply wire.Messag
 	for ctx.Err() == nil {
 		began := time.Now()
 		reply, retryErr, err := dialOnce(ctx)
+		if retryErr == nil && s.isDefaultTokenRejected(reply) {
+			if s.waitForNewToken(ctx) {
+				continue
+			}
+			return reply, fmt.Errorf("%w; without SHARDFEED_TOKEN, all ranks must run as one user and share a home directory, "+
+				"and this rank read its secret from %s", err, s.token.location)
+		}
 		if retryErr == nil {
 			return reply, err
 		}
@@ -305,7 +316,7 @@ func (s *Store) dial(ctx context.Context, timeoutText string) (reply wire.Messag
 // dialAddr makes one attempt to connect to rank 0 at World.Addr, and returns the handshake reply. A transient failure
 // is returned in retryErr, and a permanent one in err.
 func (s *Store) dialAddr(ctx context.Context) (reply wire.Message, retryErr, err error) {
-	s.secrets = wire.Secrets{Run: s.world.Job, Token: s.world.Token}
+	s.secrets = wire.Secrets{Run: s.world.Job, Token: s.token.value}
 	s.link, reply, retryErr = wire.Dial(ctx, s.world.Addr, s.world.helloMessage(), s.secrets)
 	if errors.Is(retryErr, wire.ErrProtocol) {
 		return reply, nil, fmt.Errorf("rendezvous: cannot connect to rank 0 because another program is listening at %s (%w); "+

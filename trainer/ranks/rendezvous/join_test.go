@@ -1,12 +1,9 @@
 package rendezvous
 
 import (
-	"bytes"
 	"context"
 	"errors"
-	"fmt"
 	"io"
-	"log/slog"
 	"net"
 	"os"
 	"strings"
@@ -15,8 +12,6 @@ import (
 	"time"
 
 	"github.com/shardfeed/shardfeed/internal/base/fault"
-	"github.com/shardfeed/shardfeed/internal/testsupport/freeport"
-	"github.com/shardfeed/shardfeed/internal/testsupport/netns"
 	"github.com/shardfeed/shardfeed/internal/testsupport/timeouts"
 	"github.com/shardfeed/shardfeed/trainer/ranks/rendezvous/internal/wire"
 )
@@ -421,33 +416,6 @@ func TestPortIsReleased(t *testing.T) {
 		if c, err := net.Dial("tcp", addr); err == nil {
 			c.Close()
 			t.Errorf("%s is still open", addr)
-		}
-	}
-}
-
-// Join logs a warning if rank 0 listens on a non-loopback address without an authentication token.
-func TestJoinWarnsAboutUnauthenticatedPublicPort(t *testing.T) {
-	if !netns.Private(t) {
-		return
-	}
-	before := slog.Default()
-	defer slog.SetDefault(before)
-	for _, c := range []struct {
-		host, token string
-		warns       bool
-	}{{"node0", "", true}, {"node0", "secret", false}, {"127.0.0.1", "", false}} {
-		var said bytes.Buffer
-		slog.SetDefault(slog.New(slog.NewTextHandler(&said, nil)))
-		ctx, cancel := context.WithCancel(t.Context())
-		w := World{Size: 2, Token: c.token, Addr: net.JoinHostPort(c.host, fmt.Sprint(freeport.Port(t)))}
-		ended := make(chan []joinResult)
-		go func() { ended <- joinAll(ctx, w) }()
-		_, port, _ := net.SplitHostPort(w.Addr)
-		dialWhenListening(t, World{Addr: "127.0.0.1:" + port})
-		cancel()
-		<-ended
-		if warns := strings.Contains(said.String(), "anyone who can reach it can join the run") && strings.Contains(said.String(), port); warns != c.warns {
-			t.Errorf("case %+v: unexpected log output %q", c, said.String())
 		}
 	}
 }

@@ -19,6 +19,7 @@ import (
 // concurrent use.
 type Store struct {
 	world      World
+	token      token
 	secrets    wire.Secrets
 	link       *wire.Link     // connection to rank 0
 	server     *server.Server // nil except on rank 0
@@ -42,7 +43,10 @@ type Store struct {
 }
 
 func newStore(w World) *Store {
-	s := &Store{world: w, started: make(chan struct{}), failed: make(chan struct{}), disconnected: make(chan struct{}), pendingGets: map[uint64]*pendingGet{}}
+	s := &Store{
+		world: w, token: token{value: w.Token}, pendingGets: map[uint64]*pendingGet{},
+		started: make(chan struct{}), failed: make(chan struct{}), disconnected: make(chan struct{}),
+	}
 	s.replyTimeout.Store(int64(replyTimeout))
 	return s
 }

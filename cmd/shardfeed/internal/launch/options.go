@@ -43,7 +43,7 @@ func (o *Options) Define(f *pflag.FlagSet) {
 		"changing only --node-rank and optionally --nproc")
 	f.Uint16Var(&o.Node, "node-rank", 0, "index of this machine, starting at 0")
 	f.StringVar(&o.rendezvous, "rdzv", "", "rendezvous address (HOST:PORT of machine 0); "+
-		"set SHARDFEED_RDZV_SECRET to the same value on all machines to reject unauthorized connections")
+		"unless the machines share a home directory, set SHARDFEED_TOKEN to the same secret on all of them")
 	f.DurationVar(&o.rendezvousTimeout, "rdzv-timeout", 5*time.Minute, "how long to wait for all machines to connect")
 	f.DurationVar(&o.grace, "grace", 3*time.Second, "time between SIGTERM and SIGKILL when ranks are stopped")
 }

@@ -130,8 +130,8 @@ func (l *Link) Handshake(hello Message, s Secrets) (Message, error) {
 const (
 	ReasonWrongRun   = "the joining rank belongs to a different run"
 	ReasonWrongToken = "the shared secret does not match; " +
-		"set the same SHARDFEED_TOKEN on all ranks (or the same SHARDFEED_RDZV_SECRET for shardfeed launch on " +
-		"all nodes), and use a separate port or file for each run"
+		"set the same SHARDFEED_TOKEN, a long random value, on all machines (shardfeed launch prefers " +
+		"SHARDFEED_RDZV_SECRET if that is set), and use a separate port or file for each run"
 )
 
 // ErrNoResponse is returned by Dial if the peer accepts the connection but does not respond.
