@@ -25,6 +25,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/shardfeed/shardfeed/trainer/internal/collective"
 )
 
 // Config configures [Run]. Only Nproc and Args are required.
@@ -85,11 +87,13 @@ type Config struct {
 	// Timeout limits how long the remaining ranks may run after one has exited successfully. Ranks that exceed it
 	// count as failed. 0 means no limit.
 	Timeout time.Duration
-	// Grace is the time between SIGTERM and SIGKILL. 0 means 3 s; a negative
-	// Grace means none.
+	// Grace is the time between SIGTERM and SIGKILL. 0 means 30 s if the context
+	// of Run is done, so that preempted ranks can save a checkpoint, and 3 s after
+	// a failure. A negative Grace means none.
 	Grace time.Duration
 	// Signals, if not nil, are signals that Run forwards to the ranks but not
 	// to their children. They don't end the run; only the context of Run does.
+	// To cut the grace period short, send os.Kill.
 	Signals <-chan os.Signal
 }
 
@@ -109,6 +113,28 @@ type Error struct {
 	Cause error
 	// Earlier contains the errors of previous attempts, if the ranks were restarted.
 	Earlier []*Error
+
+	forcedKill forcedKill
+}
+
+// forcedKill describes the ranks that Run killed because they had not exited when they were asked to.
+type forcedKill struct {
+	ranks       []int
+	grace       time.Duration
+	wasCutShort bool // whether os.Kill in Config.Signals ended the grace period
+}
+
+// String returns text to append to the description of an attempt. It is empty if no rank was killed.
+func (k forcedKill) String() string {
+	if len(k.ranks) == 0 {
+		return ""
+	}
+	ranks := collective.FormatRanks(k.ranks)
+	if k.wasCutShort {
+		return fmt.Sprintf("; killed %s on request, before the grace period of %v (--grace) had ended", ranks, k.grace)
+	}
+	return fmt.Sprintf("; killed %s, still running at the end of the grace period of %v; "+
+		"to allow more time, such as for saving a checkpoint, increase --grace (Config.Grace in Go)", ranks, k.grace)
 }
 
 // Failure describes how a rank ended.
@@ -163,7 +189,7 @@ func (e *Error) describeAttempt() string {
 				fmt.Fprintf(&text, "; %v", f)
 			}
 		}
-		return text.String()
+		return text.String() + e.forcedKill.String()
 	}
 	if len(e.Failures) > 1 {
 		text.WriteString("the first to fail was ")
@@ -174,7 +200,7 @@ func (e *Error) describeAttempt() string {
 		}
 		text.WriteString(f.String())
 	}
-	return text.String()
+	return text.String() + e.forcedKill.String()
 }
 
 // Unwrap returns Cause.

@@ -124,7 +124,7 @@ func runNode(ctx context.Context, r *supervisor) (err error) {
 	}
 	n.store.Fail(err)
 	if other := n.remoteError(); isRankFailure && other != nil {
-		err = &Error{Failures: failed.Failures, Cause: other}
+		failed.Cause = other
 	}
 	n.close()
 	return err

@@ -28,9 +28,11 @@ import (
 )
 
 const (
-	selfExitTimeout    = time.Second     // how long the other ranks get to exit by themselves after a failure
-	defaultGrace       = 3 * time.Second // default for Config.Grace
-	reportDrainTimeout = time.Second     // how long to keep reading status reports after the ranks have exited
+	selfExitTimeout    = time.Second           // how long the other ranks get to exit by themselves after a failure
+	failureGrace       = 3 * time.Second       // default for Config.Grace after a failure
+	preemptionGrace    = 30 * time.Second      // default for Config.Grace if the context is done; as in torchrun, Slurm and Kubernetes
+	reportDrainTimeout = time.Second           // how long to keep reading status reports after the ranks have exited
+	groupPollInterval  = 20 * time.Millisecond // how often waitForWrappedProgram checks a process group
 )
 
 // Run starts the ranks and returns once all of their processes have exited. The program must have called [Init].
@@ -46,7 +48,7 @@ const (
 // exited receive SIGTERM immediately.
 //
 // When ctx is done, the ranks receive SIGTERM or, if ctx comes from signal.NotifyContext, the signal that canceled
-// it. Run doesn't handle signals itself.
+// it. Run doesn't handle signals itself. If it has to kill a rank at the end of the grace period, its error says so.
 //
 // If a rank has failed or ctx is done, the error is an *[Error]. If Run cannot start all ranks, it kills those
 // already started and returns a different type of error.
@@ -70,7 +72,6 @@ func Run(ctx context.Context, cfg Config) error {
 		return fmt.Errorf("launch: %w", err)
 	}
 	cfg.Stdout, cfg.Stderr = cmp.Or(cfg.Stdout, os.Stdout), cmp.Or(cfg.Stderr, os.Stderr)
-	cfg.Grace = cmp.Or(cfg.Grace, defaultGrace)
 	// On Linux, the kernel kills the ranks when the thread that started them ends.
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()
@@ -83,7 +84,7 @@ func Run(ctx context.Context, cfg Config) error {
 	newSupervisor := func(attempt int) *supervisor {
 		return &supervisor{
 			cfg: cfg, program: program, id: id, attempt: attempt, keeper: k, running: map[int]int{}, exits: make(chan Failure, cfg.Nproc),
-			blamedRank: -1, joined: map[int]bool{}, joinStuck: make(chan struct{}),
+			blamedRank: -1, joined: map[int]bool{}, joinStuck: make(chan struct{}), preempted: ctx.Done(), killed: make(chan struct{}),
 		}
 	}
 	if cfg.Nodes > 1 {
@@ -121,7 +122,10 @@ type supervisor struct {
 	output       *relay.Relay // nil if the ranks write directly to Stdout and Stderr
 	exits        chan Failure // receives every rank's exit status, even on success
 	rankWaiters  sync.WaitGroup
-	reportReader sync.WaitGroup // tracks the readReports goroutine
+	reportReader sync.WaitGroup  // tracks the readReports goroutine
+	preempted    <-chan struct{} // closed once the context of Run is done
+	killed       chan struct{}   // closed once the grace period has ended
+	forcedKill   forcedKill      // set by wait
 
 	mu            sync.Mutex
 	running       map[int]int   // process group IDs of the running ranks, by rank
@@ -164,7 +168,7 @@ func (r *supervisor) run(ctx context.Context) error {
 	if err == nil {
 		exits, cause = r.wait(runCtx)
 	} else {
-		r.terminate(syscall.SIGKILL)
+		r.endGracePeriod(false)
 		fail(err)
 	}
 	r.rankWaiters.Wait()
@@ -175,6 +179,9 @@ func (r *supervisor) run(ctx context.Context) error {
 	r.reportReader.Wait()
 	if err == nil {
 		err = attemptError(exits, r.blamedRank, cause)
+	}
+	if failed, ok := errors.AsType[*Error](err); ok {
+		failed.forcedKill = r.forcedKill
 	}
 	if err != nil || runCtx.Err() == nil {
 		return err
@@ -299,6 +306,9 @@ func (r *supervisor) startRanks(layout *nodeLayout, marker string) error {
 func (r *supervisor) waitForRank(rank int, cmd *exec.Cmd) {
 	pid := cmd.Process.Pid
 	process.WaitForExit(cmd) // except in portable mode, this does not reap the process, so its PID cannot be reused yet
+	if isClosed(r.preempted) {
+		r.waitForWrappedProgram(cmd)
+	}
 	r.mu.Lock()
 	delete(r.running, rank)
 	syscall.Kill(-pid, syscall.SIGKILL)
@@ -316,6 +326,22 @@ func (r *supervisor) waitForRank(rank int, cmd *exec.Cmd) {
 	}
 	r.exits <- exit
 	process.WaitForGroup(pid)
+}
+
+// waitForWrappedProgram lets the rest of a preempted rank's process group use the grace period, if SIGTERM has killed
+// the group's leader. The leader is then typically a shell script, whose child is still saving a checkpoint.
+func (r *supervisor) waitForWrappedProgram(leader *exec.Cmd) {
+	leader.Wait() // the group's ID cannot be reused while it has other members
+	if state := leader.ProcessState; state == nil || state.Sys().(syscall.WaitStatus).Signal() != syscall.SIGTERM {
+		return
+	}
+	for process.IsGroupRunning(leader.Process.Pid) {
+		select {
+		case <-r.killed:
+			return
+		case <-time.After(groupPollInterval):
+		}
+	}
 }
 
 // terminate sends the signal s to the process groups of all running ranks. It also sends SIGCONT, so that suspended
@@ -344,7 +370,7 @@ func (r *supervisor) forwardSignal(s syscall.Signal) {
 func (r *supervisor) runningRanks() []int {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return slices.Collect(maps.Keys(r.running))
+	return slices.Sorted(maps.Keys(r.running))
 }
 
 // wait blocks until all ranks have exited, and returns their statuses in order of exit. It terminates the ranks if
@@ -375,12 +401,14 @@ func (r *supervisor) wait(ctx context.Context) (exits []Failure, cause error) {
 		case s, ok := <-signals:
 			if !ok {
 				signals = nil
+			} else if s == os.Kill && kill != nil {
+				r.endGracePeriod(true)
 			} else if s, ok := s.(syscall.Signal); ok {
 				r.forwardSignal(s)
 			}
 			continue
 		case <-kill:
-			r.terminate(syscall.SIGKILL)
+			r.endGracePeriod(false)
 			continue
 		case <-joinStuck:
 			failed, joinStuck = true, nil
@@ -396,7 +424,8 @@ func (r *supervisor) wait(ctx context.Context) (exits []Failure, cause error) {
 		case <-terminate:
 		}
 		if kill == nil {
-			terminate, kill = nil, time.After(r.cfg.Grace)
+			r.forcedKill.grace = r.gracePeriod()
+			terminate, kill = nil, time.After(r.forcedKill.grace)
 			r.terminate(stopSignal)
 		}
 	}
@@ -404,6 +433,36 @@ func (r *supervisor) wait(ctx context.Context) (exits []Failure, cause error) {
 		cause = context.Cause(ctx)
 	}
 	return exits, cause
+}
+
+// gracePeriod returns how long the ranks may run if they are asked to terminate now.
+func (r *supervisor) gracePeriod() time.Duration {
+	switch {
+	case r.cfg.Grace != 0:
+		return max(r.cfg.Grace, 0)
+	case isClosed(r.preempted):
+		return preemptionGrace
+	}
+	return failureGrace
+}
+
+// endGracePeriod kills the ranks that are still running, and records them in r.forcedKill.
+func (r *supervisor) endGracePeriod(isCutShort bool) {
+	if isClosed(r.killed) {
+		return
+	}
+	r.forcedKill.ranks, r.forcedKill.wasCutShort = r.runningRanks(), isCutShort
+	r.terminate(syscall.SIGKILL)
+	close(r.killed)
+}
+
+func isClosed(c <-chan struct{}) bool {
+	select {
+	case <-c:
+		return true
+	default:
+		return false
+	}
 }
 
 // contextSignal returns the signal that caused signal.NotifyContext to cancel ctx, or SIGTERM and false if there was

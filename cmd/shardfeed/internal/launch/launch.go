@@ -9,7 +9,6 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/cli"
-	launcher "github.com/shardfeed/shardfeed/trainer/ranks/launch"
 	"github.com/shardfeed/shardfeed/trainer/ranks/rendezvous"
 )
 
@@ -27,7 +26,9 @@ TORCHELASTIC_RESTART_COUNT.
 
 If a rank fails, shardfeed launch stops the other ranks. It restarts all ranks
 up to --max-restarts times, and then exits with status 1. If it is interrupted
-or killed, all ranks are stopped. SIGUSR1 and SIGUSR2 are forwarded to them.
+or killed, all ranks are stopped. After SIGINT, SIGTERM or SIGHUP, they have 30
+seconds to exit; a second Ctrl-C kills them at once. SIGUSR1 and SIGUSR2 are
+forwarded to them.
 
 To use multiple machines, run shardfeed launch on each one with --nnodes and
 --rdzv. If a rank fails, the ranks on all machines are stopped. In a Kubeflow
@@ -61,7 +62,7 @@ forwarded line by line.`,
 			cfg.Args = args
 			cfg.Timeout = timeout
 			cfg.Prefix = cfg.Prefix || !cmd.Flags().Changed("prefix") && cfg.Nproc > 1
-			return launcher.Run(cmd.Context(), cfg)
+			return Run(cmd.Context(), cfg)
 		},
 	}
 	f := cmd.Flags()

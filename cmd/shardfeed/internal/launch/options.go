@@ -1,6 +1,7 @@
 package launch
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"os"
@@ -16,16 +17,17 @@ import (
 
 // Options holds the flags shared by the commands that start ranks.
 type Options struct {
-	Nproc int    // number of ranks on this machine
-	Nodes uint16 // number of machines
-	Node  uint16 // index of this machine
+	Nproc int           // number of ranks on this machine
+	Nodes uint16        // number of machines
+	Node  uint16        // index of this machine
+	Grace time.Duration // how long ranks may take to exit after a failure
 
 	masterAddr        string
 	masterPort        uint16
 	maxRestarts       uint16
 	logDir            string
 	prefix            bool
-	grace             time.Duration
+	graceFlag         *pflag.Flag
 	rendezvous        string
 	rendezvousTimeout time.Duration
 }
@@ -45,7 +47,9 @@ func (o *Options) Define(f *pflag.FlagSet) {
 	f.StringVar(&o.rendezvous, "rdzv", "", "rendezvous address (HOST:PORT of machine 0); "+
 		"unless the machines share a home directory, set SHARDFEED_TOKEN to the same secret on all of them")
 	f.DurationVar(&o.rendezvousTimeout, "rdzv-timeout", 5*time.Minute, "how long to wait for all machines to connect")
-	f.DurationVar(&o.grace, "grace", 3*time.Second, "time between SIGTERM and SIGKILL when ranks are stopped")
+	f.DurationVar(&o.Grace, "grace", 3*time.Second, "time between SIGTERM and SIGKILL when ranks are stopped; "+
+		"if the launcher itself receives a signal, the default is 30s")
+	o.graceFlag = f.Lookup("grace")
 }
 
 // Validate checks the options for running on multiple machines.
@@ -70,9 +74,9 @@ func (o *Options) NeedsLauncher() bool {
 
 // Config converts the flags to a launcher configuration.
 func (o *Options) Config() launcher.Config {
-	grace := o.grace
-	if grace <= 0 {
-		grace = -1 // in Config, 0 means the default
+	var grace time.Duration // in Config, 0 means the default, which depends on why the ranks are stopped
+	if o.graceFlag.Changed {
+		grace = cmp.Or(o.Grace, -1)
 	}
 	return launcher.Config{
 		Nproc: o.Nproc, MasterAddr: o.masterAddr, MasterPort: int(o.masterPort), MaxRestarts: int(o.maxRestarts),

@@ -31,7 +31,6 @@ import (
 	"github.com/shardfeed/shardfeed/trainer/backend"
 	"github.com/shardfeed/shardfeed/trainer/loop"
 	"github.com/shardfeed/shardfeed/trainer/nn"
-	launcher "github.com/shardfeed/shardfeed/trainer/ranks/launch"
 	"github.com/shardfeed/shardfeed/trainer/ranks/rendezvous"
 )
 
@@ -160,7 +159,7 @@ func (o *options) startRanks(ctx context.Context, f *pflag.FlagSet) error {
 		cfg.Grace = checkpointGracePeriod
 	}
 	if RanksAreGoroutines {
-		return o.spawnRanks(ctx, cfg.Grace)
+		return o.spawnRanks(ctx, cmp.Or(cfg.Grace, o.launch.Grace))
 	}
 	self, err := os.Executable()
 	if err != nil {
@@ -170,7 +169,7 @@ func (o *options) startRanks(ctx context.Context, f *pflag.FlagSet) error {
 	cfg.Env = append(os.Environ(), startTimeEnv+"="+clock.Text(o.startTime), deviceReasonEnv+"="+o.deviceReason)
 	cfg.Timeout = 2 * o.timeout // give the ranks time to report a straggler first
 	cfg.Signals = nil           // train handles signals itself
-	return launcher.Run(ctx, cfg)
+	return launch.Run(ctx, cfg)
 }
 
 // prepare locates the datasets, resolves defaults that depend on the data or on other flags, and records the final

@@ -31,7 +31,7 @@ func SubprocessTrainer(args []string) func(context.Context, Entry, io.Writer) er
 			}
 			return cmd.Process.Signal(syscall.SIGTERM)
 		}
-		cmd.WaitDelay = 10 * time.Second // longer than the ranks' grace period
+		cmd.WaitDelay = 10 * time.Second // the ranks have no checkpoint to save, so they need no longer to exit
 		cmd.SysProcAttr = dieWithParent()
 		runtime.LockOSThread() // the child dies with the thread that started it
 		defer runtime.UnlockOSThread()

@@ -67,6 +67,20 @@ func HasMarker(dir, marker string) (found, unsure bool) {
 	return false, vsize != "0" && startCode != "1" && envEnd == "0"
 }
 
+// isGroupRunningInProc implements IsGroupRunning. It ignores zombies, because the first process of a container may
+// never reap them.
+func isGroupRunningInProc(group int) bool {
+	files, _ := filepath.Glob("/proc/[0-9]*/stat")
+	for _, file := range files {
+		stat, _ := os.ReadFile(file) // fails if the process is gone
+		fields := strings.Fields(string(stat[bytes.LastIndexByte(stat, ')')+1:]))
+		if len(fields) > 2 && fields[0] != "Z" && fields[2] == strconv.Itoa(group) { // the state and the process group
+			return true
+		}
+	}
+	return false
+}
+
 // isOwnedByCurrentUser reports whether the process at dir (/proc/PID) belongs to the current user.
 func isOwnedByCurrentUser(dir string) bool {
 	info, err := os.Stat(dir)

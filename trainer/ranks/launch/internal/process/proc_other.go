@@ -10,3 +10,4 @@ func setParentDeathSignal(*syscall.SysProcAttr) {}
 func waitWithoutReaping(int)                    {}
 func killMarkedInProc(string) bool              { return false }
 func portOwnerInProc(int) string                { return "" }
+func isGroupRunningInProc(int) bool             { return false }

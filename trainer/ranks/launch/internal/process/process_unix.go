@@ -49,6 +49,15 @@ func WaitForGroup(pid int) {
 	}
 }
 
+// IsGroupRunning reports whether the process group has a member that has not exited. In portable mode, a member counts
+// until it has been reaped.
+func IsGroupRunning(group int) bool {
+	if syscall.Kill(-group, 0) != nil {
+		return false
+	}
+	return portable.Enabled() || isGroupRunningInProc(group)
+}
+
 // Executable returns a path to the current executable. On Linux, it remains valid even if the file has been replaced.
 func Executable() (string, error) {
 	if portable.Enabled() {
