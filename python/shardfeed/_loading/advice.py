@@ -34,20 +34,6 @@ def check_order(order: str, shuffle: bool) -> None:
         )
 
 
-def warn_if_state_discarded(discarded_epoch: int | None, epoch: int) -> None:
-    """Warn if calling set_epoch(epoch) has discarded the position that load_state_dict restored.
-
-    `discarded_epoch` is the epoch in which that position was saved, or None if nothing was discarded.
-    """
-    if discarded_epoch is not None:
-        warn(
-            "The Loader will not resume from the saved position: the loaded state was saved in epoch "
-            f'{discarded_epoch}, but set_epoch({epoch}) was called. Start the training loop at state["epoch"] instead '
-            "of computing the epoch from the step count.",
-            ResumeWarning,
-        )
-
-
 def check_state_from_other_rank(state: Mapping[str, Any], rank: int, sampler: OwnSampler | None) -> None:
     """Warn if this rank loads a custom sampler's state that another rank saved at the last batch of an epoch.
 

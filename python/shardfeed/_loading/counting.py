@@ -36,7 +36,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
-from .._base.warning import ResumeWarning, warn
+from .._base.warning import refuse_resume
 from .._frameworks import resumes
 from .position import Position
 from .reader import Reader, has_streams
@@ -130,7 +130,7 @@ class Count:
             epoch, batch = self.epoch, self.skip
             if checkpoint["shift"]:  # the shift from an earlier resume still applies
                 epoch, batch = divmod(max(0, requested + checkpoint["shift"]), epoch_length)
-            self._warn_if_behind(state, epoch, batch, epoch_length)
+            self._check_not_behind(state, epoch, batch, epoch_length)
             self._try_load({**state, "epoch": epoch, "batch": batch}, position, reader)
             return int(checkpoint["shift"])
 
@@ -160,8 +160,8 @@ class Count:
         current_sizes = reader.table["batches"], reader.global_batch(), self._accumulation
         return bool(saved_sizes == current_sizes)
 
-    def _warn_if_behind(self, state: dict[str, Any], epoch: int, batch: int, epoch_length: int) -> None:
-        """Warn if the resume position (epoch, batch) is further behind the saved state than prefetching can explain."""
+    def _check_not_behind(self, state: dict[str, Any], epoch: int, batch: int, epoch_length: int) -> None:
+        """Refuse a resume position (epoch, batch) that is further behind the saved state than prefetching can explain."""
         repeated = (state["epoch"] - epoch) * epoch_length + state["batch"] - batch
         if repeated > _READ_AHEAD:
             message = (
@@ -170,26 +170,20 @@ class Count:
                 "of batches to skip_first_batches, not the number of optimizer steps."
             )
             if self.skip != 0:
-                warn(message, ResumeWarning)
+                refuse_resume(message)
             else:  # the training loop may yet discard those batches itself
                 resumes.warn_unless_loop_skips(message)
 
     def _try_load(self, state: dict[str, Any], position: Position, reader: Reader) -> bool:
         """Load `state` into `position`, and report whether that succeeded.
 
-        An incompatible state causes a warning if training can continue without it, and a ValueError otherwise.
+        An incompatible state raises ValueError, unless the user has chosen to accept a wrong resume.
         """
         try:
             # Custom samplers never get here, because their Loaders save no record.
             position.load(state, reader, sampler_has_epoch=False)
         except ValueError as error:
-            if not _can_ignore_state(state, position, reader):
-                raise incompatible_state_error(error, self._file) from None
-            warn(
-                "The Loader cannot resume from the exact saved position, so some rows may be repeated or skipped "
-                f"in this epoch. Cause: {error}",
-                ResumeWarning,
-            )
+            refuse_incompatible_state(error, self._file)
             return False
         return True
 
@@ -236,31 +230,9 @@ def is_same_run(state: Mapping[str, Any], position: Position, reader: Reader) ->
     return reader.parse_order(state["order"]).optimizer == reader.parse_order(current["order"]).optimizer
 
 
-def _can_ignore_state(state: dict[str, Any], position: Position, reader: Reader) -> bool:
-    """Report whether training may continue at the requested position although the saved state is incompatible.
-
-    The answer is normally yes, because a program may deliberately resume on a different dataset. It is no if the run
-    depends on something that skipping batches cannot restore.
-    """
-    current = position.state(reader)
-    # "tail" is the option that says what happens to the rows that do not fill an epoch's last batch.
-    same_run = is_same_run(state, position, reader) and state.get("tail") == current.get("tail")
-    if same_run:
-        batches_per_optimizer_step = reader.parse_order(state["order"]).accumulation
-        if state["batch"] % batches_per_optimizer_step > 0:
-            return False  # saved in the middle of an optimizer step, which only the saved settings can complete
-    if needs_saved_state(reader):
-        return False  # only the state can restore the sampling order
-    if reader.table["sources"]:
-        # The data is a mixture, where skipping batches of a different order would lose each source's position. So
-        # tolerate only one cause of the incompatibility: a new global batch size within the same run.
-        return bool(same_run and state["global_batch"] != current["global_batch"])
-    return True  # the normal case: a single dataset
-
-
-def incompatible_state_error(error: ValueError, file: str) -> ValueError:
-    """Wrap an error from loading a state with the file's name, since the user did not load that file explicitly."""
-    return ValueError(
+def refuse_incompatible_state(error: ValueError, file: str) -> None:
+    """Refuse a state that failed to load. The error names the file, since the user did not load it explicitly."""
+    refuse_resume(
         f"Cannot resume from the Loader state in {file}: {str(error).removesuffix('.')}. To resume by skipping batches "
         "instead, delete that file and the corresponding files of the other ranks. Some rows may then be repeated "
         "or skipped."

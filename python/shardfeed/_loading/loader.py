@@ -28,6 +28,7 @@ from .._pace.pacer import size_from_env
 from .._base.system import require_unix
 from . import accumulation as accumulating
 from . import advice, arguments, counting, iteration, numbered, states, status
+from .._running.detection import is_evaluating
 from .._running.lifetime import ClosableIterator
 from .._running.numbered.delivery import parse_batch_range
 from .._running.numbered.refusals import check_not_overridden
@@ -502,7 +503,9 @@ class Loader:
             epoch, skip = named
             digest = None
         else:
+            position.undo_peek(reader)
             position.sync_sampler_epoch(sampler_epoch)
+            position.check_epoch(reader, sampler_epoch)
             epoch, skip, digest = position.start(reader)
             self._advise_on_start(epoch, skip)
         if skip or position.is_loaded():
@@ -588,7 +591,7 @@ class Loader:
         """Note that the loop gets a step. Without a claim, the position doesn't move."""
         self._step = active.step = step
         if claim is None:
-            self._position.unfollowed += 1
+            self._position.unfollowed += not is_evaluating()
             return
         self.end_of_dataloader = active.end_of_dataloader = step.last
         self._position.record_delivery(claim, step)
@@ -596,7 +599,6 @@ class Loader:
 
     def _advise_on_start(self, epoch: int, skip: int) -> None:
         """Warn if a resumed pass may not go on where the run was."""
-        advice.warn_if_state_discarded(self._position.discarded_epoch(self._reader), epoch)
         if self._skipped and (epoch or skip) and not self._informed and counting.needs_saved_state(self._reader):
             self._informed = True
             warn(advice.NO_STATE, ResumeWarning)
@@ -626,7 +628,8 @@ class Loader:
         """Name the epoch of the next pass, and tell the user's sampler.
 
         Without it, a pass is in the epoch that the sampler's set_epoch has named, or else the next.
-        A position that load_state_dict has set in this epoch is kept. For an endless Stream, it has no effect.
+        A position that load_state_dict has set in this epoch is kept. If another epoch would lose or repeat rows,
+        the next pass raises ValueError. For an endless Stream, it has no effect.
         """
         position = self._position
         number = integer("epoch", epoch, 0)
@@ -638,7 +641,7 @@ class Loader:
             self._count.asked = True
             if self._count.shift:
                 return
-        position.set_epoch(number)
+        position.set_epoch(number, is_from_framework=False)
         if self._own is not None:
             # A run of release 462510b has left the epoch of deeper samplers alone, and must get the same rows.
             follows = position.sampler_epoch is not None
@@ -702,7 +705,6 @@ class Loader:
         """
         if not self._warned_of_one_state and sys._getframe(1).f_globals.get("__name__") == advice.DISTRIBUTED_SAVER:
             self._warned_of_one_state = advice.check_distributed_save(self._reader)
-        self._position.warn_if_untracked()
         return self._position.save(self._reader, integer("back", back, 0), bool(end_epoch))
 
     def load_state_dict(self, state: Union[Mapping[str, Any], Sequence[Mapping[str, Any]]]) -> None:
@@ -719,7 +721,7 @@ class Loader:
         states.check_keys(loaded)
         if self._offered is not None:  # Accelerate keeps only rank 0's state of a registered Loader
             loaded = states.merge_bookmarks(loaded, [self._offered])
-        self._position.load(loaded, self._reader, self._sampler_epoch() is not None)
+        self._position.load(loaded, self._reader, self._sampler_epoch() is not None, states.saved_marks(state))
         advice.check_state_from_other_rank(loaded, self._reader.place.rank, self._own)
         self._discard_overlap()
         self._count = None
@@ -797,7 +799,8 @@ class Loader:
         try:
             self.load_state_dict(state)
         except ValueError as error:
-            raise counting.incompatible_state_error(error, file) from None
+            counting.refuse_incompatible_state(error, file)
+            return
         self._offered = state
 
     def _skip_to(self, batch: int) -> None:
@@ -808,6 +811,7 @@ class Loader:
             return
         self._skipped = self._skipped or batch > 0
         self._locate()
+        self._position.undo_peek(self._reader)
         if is_endless(self._reader) and self._position.is_loaded() and self._informed:
             if batch > 0 and not self._position.changed and not self._position.has_skipped:
                 advice.check_skip_count(self._position.start(self._reader)[1], batch)
@@ -815,7 +819,7 @@ class Loader:
         length = self._reader.table["batches"] if self._own is None else self._own.batch_count_or_none()
         self._position.sync_sampler_epoch(self._sampler_epoch())
         if batch > 0:  # which replaces the loaded position, so the pass can't tell
-            advice.warn_if_state_discarded(self._position.discarded_epoch(self._reader), self._position.epoch)
+            self._position.check_epoch(self._reader, self._sampler_epoch())
         self._position.skip_to(batch, self._reader, length)
 
     def _prepare(self, device: Any) -> None:

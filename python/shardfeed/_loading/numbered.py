@@ -13,6 +13,7 @@ from .._batches.step import Step
 from .._frameworks import resumes
 from .._random.seeds import keeping_seeds, seeder
 from .._random.threads import owns_generators
+from .._running.detection import is_evaluating
 from .._running.lifetime import ClosableIterator
 from .._running.numbered.changes import ChangeCheck
 from .._running.numbered.delivery import NumberedBatchIterator, deliver
@@ -157,6 +158,7 @@ def _move_and_collate(
     """Move each batch to its device, apply the Loader's collate_fn, and yield the result."""
     reader, times = parts.reader, parts.times
     parts.position.save_check.note_numbered_batches()
+    parts.position.has_numbered_batches |= not is_evaluating()
     resumes.note_numbered_batches(times)
     with closing(raw_batches):
         for step, batch in raw_batches if parts.move is None else parts.move(raw_batches, next_is_ready):

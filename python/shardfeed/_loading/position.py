@@ -4,7 +4,7 @@ An iteration is one `for batch in loader` loop, and a Step describes one batch. 
 
 - Idle: no state is loaded, and the next iteration starts at batch 0 of self.epoch.
 - Loaded: _loaded contains a state from load_state_dict, skip or a pickle. The next iteration starts there, unless
-  set_epoch selects a different epoch, which then starts at batch 0.
+  set_epoch selects a different epoch, which then starts at batch 0. check_epoch refuses that if it is a mistake.
 - Running: an iteration has begun, and self.step is the last step delivered to the training loop. self.epoch is already
   the next epoch, so that a new loop after a break does not repeat this one. An endless Stream stays in epoch 0.
 
@@ -32,17 +32,20 @@ from collections import deque
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import dataclass
-from typing import Any, Optional
+from typing import Any, NamedTuple, Optional
 
 from .._base.forks import cached_property
 from .._base.peeks import is_several_steps
-from .._base.warning import ResumeWarning, warn
+from .._base.warning import ResumeWarning, refuse_resume, warn
 from .._batches.step import Step
 from .._frameworks import ActiveIteration
 from .._options.checks import integer
+from .._running.detection import is_evaluating
 from .._running.lifetime import OLD_ITERATOR
 from .._running.save_check import Expect, SaveCheck
 from .bookmarks import add_own_flag
+from .call_stack import calling_lines
+from .marks import Marks
 from .reader import Reader, has_streams, is_endless
 from .resuming import ResumePoint, apply_data_change, resume_point, saved_sampler_epoch
 from .saving import build_state, run_settings, with_bookmarks, with_own_flag
@@ -55,8 +58,8 @@ _HISTORY = 16  # the number of next() calls that state_dict can rewind
 _REPEAT_STRIDE = 2**40  # larger than any real epoch number; see Position.seed_epoch
 
 _UNTRACKED_BATCHES = (
-    "state_dict() does not track batches from loader.epoch(...), so they will be repeated when you resume from this "
-    "state. To skip batches, call loader.skip(n) and iterate over the Loader itself."
+    "state_dict() does not track batches from loader.epoch(...), so load_state_dict() will refuse this state. To "
+    "skip batches, call loader.skip(n) and iterate over the Loader itself."
 )
 
 
@@ -75,6 +78,16 @@ class IterationProgress:
     chosen_epoch: int | None = None  # its epoch, if the program has set that since the previous iteration
 
 
+class _FirstIteration(NamedTuple):
+    """The first iteration after load_state_dict, with the fields to restore if that iteration was only a peek."""
+
+    progress: IterationProgress
+    calling_lines: list[str]
+    loaded: State
+    epoch: int
+    last_set_epoch: int | None
+
+
 class Position:
     """The position of one Loader. Pickles contain the attribute names, and older ones rely on the class defaults."""
 
@@ -82,6 +95,13 @@ class Position:
     changed = False  # whether the loaded state had different data or a different global batch size
     _named = False  # whether set_epoch was called
     has_skipped = False  # whether skip was called
+    _marks = Marks()  # those of the loaded state
+    _saved_epoch = 0  # the epoch of the loaded state
+    _is_rollback = False  # whether the Loader was already used for training when the state was loaded
+    _is_epoch_from_framework = False  # whether a framework's hook has chosen the epoch, which needs no check
+    _last_chosen_epoch: int | None = None  # the epoch that was last set, in this run or in the saved one
+    _first: _FirstIteration | None = None  # None once that iteration is known not to be a peek
+    _undone_peek: IterationProgress | None = None  # the latest iteration that undo_peek took for a peek
 
     # The running iterations.
     _progress: IterationProgress | None = None  # the owner's progress
@@ -97,9 +117,11 @@ class Position:
     sampler_epoch: int | None = None  # the value that the sampler last reported, which reveals its set_epoch calls
     _told: int | None = None  # the epoch that the program last set, on either the sampler or the Loader
 
-    # Loader.epoch loops, which do not move the position.
-    unfollowed = 0  # the number of batches that a running Loader.epoch loop has delivered
-    _has_warned = False  # whether warn_if_untracked has warned
+    # Loader.epoch and Loader.batches loops, which do not move the position.
+    unfollowed = 0  # the number of batches that a running training loop of that kind has delivered
+    has_numbered_batches = False  # whether the program has trained on Loader.batches
+    _has_trained = False  # whether a loop over the Loader itself has ended after several batches
+    _has_warned = False  # whether _warn_if_untracked has warned
 
     def __init__(self, sampler_epoch: int | None = None) -> None:
         self.sampler_epoch = sampler_epoch
@@ -114,10 +136,11 @@ class Position:
 
     # Choosing where the next iteration starts.
 
-    def set_epoch(self, epoch: int) -> None:
+    def set_epoch(self, epoch: int, is_from_framework: bool = True) -> None:
         """Set the epoch of the next iteration. A loaded state still applies if it was saved in that epoch."""
         self._seek_epoch(epoch)
-        self._chosen_epoch = epoch
+        self._chosen_epoch = self._last_chosen_epoch = epoch
+        self._is_epoch_from_framework = is_from_framework
         self._named = True  # the program has chosen an epoch explicitly
         counts_repeats = self._told is not None
         if counts_repeats and self._next_start_state()["batch"] == 0:
@@ -155,8 +178,108 @@ class Position:
             self._loaded = {**self._loaded, "epoch": new_epoch, "batch": 0}
         self.sampler_epoch = new_epoch
         self._told = new_epoch  # the program has set this epoch, so repeats are counted from it
-        self._chosen_epoch = new_epoch
+        self._chosen_epoch = self._last_chosen_epoch = new_epoch
         self._seek_epoch(new_epoch)
+
+    def undo_peek(self, reader: Reader) -> None:
+        """Restore the loaded state if the iteration that consumed it was only a peek. Call this before the next one."""
+        first, self._first = self._first, None
+        if first is None or not self._was_peek(first, reader):
+            return
+        self._undone_peek = first.progress
+        self._loaded = first.loaded
+        self._told = first.last_set_epoch
+        self._is_newly_loaded = True
+        self._history.clear()
+        if self._chosen_epoch is None:
+            self._seek_epoch(first.epoch)
+        else:
+            self.set_epoch(self._chosen_epoch, self._is_epoch_from_framework)
+
+    def _was_peek(self, first: _FirstIteration, reader: Reader) -> bool:
+        """Report whether the first iteration after a load was a peek, and not a training loop with one step left."""
+        progress = first.progress
+        if progress is not self._progress or progress.step is None or is_several_steps(progress.batches_delivered):
+            return False
+        may_enclose_this_one = progress.step.last or is_endless(reader) or is_evaluating()
+        if progress.is_running and may_enclose_this_one:
+            return False
+        if self._chosen_epoch is not None:
+            return self._chosen_epoch <= first.epoch
+        # A training loop that has left its epoch starts the next one from the same line.
+        return calling_lines() != first.calling_lines
+
+    def check_epoch(self, reader: Reader, sampler_epoch: int | None) -> None:
+        """Refuse to start an iteration in an epoch that contradicts the loaded state, and warn if it is doubtful."""
+        if not self.has_pending_seek():
+            return
+        loaded, epoch = self._loaded, self.epoch
+        saved_epoch = loaded["epoch"]
+        if epoch == saved_epoch:
+            self._check_sampler_epoch(sampler_epoch)
+            return
+        cause = (
+            f"The loaded state was saved in epoch {saved_epoch}, but set_epoch({epoch}) was called, so rows would be "
+            f"{'repeated' if epoch < saved_epoch else 'lost'}. Start the training loop at state[\"epoch\"]."
+        )
+        way_out = f'To start epoch {epoch} on purpose, load {{**state, "epoch": {epoch}, "batch": 0}}.'
+        if self._repeats_an_epoch():
+            refuse_resume(f"{cause} {way_out}")
+        elif self._leaves_open_epoch(reader):
+            refuse_resume(f"{cause} If the loop leaves epochs early, save state_dict(end_epoch=True). {way_out}")
+        elif self._may_have_miscounted(reader):
+            warn(
+                "The Loader will not resume from the saved position: the loaded state was saved in epoch "
+                f'{saved_epoch}, but set_epoch({epoch}) was called. Start the training loop at state["epoch"] instead '
+                "of computing the epoch from the step count.",
+                ResumeWarning,
+            )
+
+    def _check_sampler_epoch(self, current: int | None) -> None:
+        """Refuse to start an epoch with a custom sampler that is behind its epoch in the loaded state."""
+        loaded, saved = self._loaded, self.sampler_epoch
+        if current is None or saved is None or self._is_epoch_from_framework:
+            return
+        if loaded["batch"] and not sampler_info(loaded).last:  # the digest of the indices verifies the sampler
+            return
+        is_handwritten = "order" not in loaded or loaded["epoch"] < saved
+        if current < saved and not is_handwritten:
+            refuse_resume(
+                f"The sampler is at epoch {current}, but it had reached epoch {saved} when the state was saved, so "
+                'earlier epochs would be repeated. Start the training loop at state["epoch"], and pass that epoch to '
+                "set_epoch."
+            )
+
+    def _repeats_an_epoch(self) -> bool:
+        """Report whether the program has set an epoch that the saved run had already finished."""
+        if self._is_epoch_from_framework:
+            return False
+        # A program that iterates twice after each set_epoch has counted fewer epochs than the Loader.
+        last_finished = self._saved_epoch - 1 if self._marks.set_epoch is None else self._marks.set_epoch
+        return self.epoch <= min(last_finished, self._saved_epoch - 1)
+
+    def _leaves_open_epoch(self, reader: Reader) -> bool:
+        """Report whether the program has set a later epoch, although the saved run was still reading the saved one."""
+        # After a rollback or a skip, a program may omit the rest of the epoch to avoid a loss spike.
+        may_be_deliberate = self._is_epoch_from_framework or self._is_rollback or self.has_skipped
+        if may_be_deliberate or self.epoch < self._loaded["epoch"]:
+            return False
+        return self._marks.is_open and self._loaded["batch"] > 0 and not self._is_loaded_epoch_finished(reader)
+
+    def _may_have_miscounted(self, reader: Reader) -> bool:
+        """Report whether set_epoch may have moved away from the loaded state's epoch by mistake.
+
+        Programs often compute the epoch as steps // len(loader), which is wrong after a configuration change or a skip.
+        """
+        # An order is "staged" if the data changed earlier in the run.
+        if not (self.changed or self.has_skipped or reader.parse_order(self._loaded.get("order")).staged):
+            return False
+        return not (self.epoch == self._loaded["epoch"] + 1 and self._is_loaded_epoch_finished(reader))
+
+    def _is_loaded_epoch_finished(self, reader: Reader) -> bool:
+        if reader.request["OwnSampler"]:
+            return sampler_info(self._loaded).last
+        return resume_point(self._loaded, reader).batch >= reader.table["batches"]
 
     def start(self, reader: Reader) -> ResumePoint:
         """Return the epoch and batch at which the next iteration over the Loader starts."""
@@ -168,13 +291,18 @@ class Position:
         except ValueError:
             if not self._copied:
                 raise
-        # The state comes from a pickle, which the user did not ask to resume, so restart the epoch instead of failing.
-        start_of_epoch = resume_point({**state, "batch": 0}, reader)
-        warn(
+        start_of_epoch = resume_point({**state, "batch": 0}, reader)  # this raises if the data has changed
+        problem = (
             f"This Loader was pickled after {state['batch']} batches, and cannot continue from there with a "
-            f"different world size. It will restart epoch {self.epoch} from the beginning.",
-            ResumeWarning,
+            "different world size."
         )
+        if is_several_steps(state["batch"]):
+            refuse_resume(
+                f"{problem} Use the same global batch size as before or, to repeat those batches, call "
+                f'load_state_dict({{"epoch": {self.epoch}, "batch": 0}}).'
+            )
+        else:  # the program has probably peeked at a batch before it started its ranks
+            warn(f"{problem} It will restart epoch {self.epoch} from the beginning.", ResumeWarning)
         return start_of_epoch
 
     def _endless_stream_start(self, reader: Reader) -> ResumePoint:
@@ -205,7 +333,7 @@ class Position:
         """Start tracking a new iteration, consume any loaded state, and return the iteration's progress record."""
         if self._is_newly_loaded and not is_endless(reader):
             self.save_check.warn_if_cycled()
-            self._is_newly_loaded = False
+        loaded, loaded_epoch = self._loaded, self.epoch
         resumes_at_epoch_end = sampler_info(self._loaded).last and first_batch > 0
         tracks_sampler_epoch = self.sampler_epoch is not None
         if tracks_sampler_epoch:
@@ -222,6 +350,9 @@ class Position:
         progress = self._progress = IterationProgress(
             iteration, self._settings, self._loads, outer=self._active_progress()
         )
+        if self._is_newly_loaded:
+            self._first = _FirstIteration(progress, calling_lines(), loaded, loaded_epoch, self._told)
+            self._is_newly_loaded = False
         progress.chosen_epoch, self._chosen_epoch = self._chosen_epoch, None
         progress.is_zipped = self.save_check.is_other_loader_iterating()
         self.save_check.note_start(progress, lambda: progress.is_running)
@@ -236,6 +367,8 @@ class Position:
         if self._progress is not progress:
             if progress.loads != self._loads:  # another thread loaded a state while this one waited for the batch
                 raise RuntimeError(OLD_ITERATOR)
+            if progress is self._undone_peek and progress.batches_delivered == 1 and self._chosen_epoch is None:
+                self.epoch += 1  # it was no peek, so the iteration nested in it counts as an epoch, as in other steps
             self._switch_to(progress)
         progress.step = step
         progress.batches_delivered += 1
@@ -257,6 +390,7 @@ class Position:
         self.step = step
         self.unfollowed = 0
         if step is None:
+            self._first = None
             self._seek_epoch(self.epoch)
 
     def check_not_stale(self, progress: IterationProgress, reader: Reader) -> None:
@@ -302,6 +436,7 @@ class Position:
         """
         outer, progress.outer = progress.outer, None
         progress.is_running = False
+        self._has_trained = self._has_trained or is_several_steps(progress.batches_delivered)
         if outer is None or not outer.is_running:
             return
         if is_endless(reader):  # an endless Stream never yields a batch twice
@@ -336,6 +471,7 @@ class Position:
 
     def save(self, reader: Reader, back: int, end_epoch: bool) -> State:
         """Implement Loader.state_dict. Warn later if training does not continue from the saved position."""
+        self._warn_if_untracked()
         if not is_endless(reader):
             self._record_save_expectation(back, end_epoch)
         elif end_epoch:
@@ -343,7 +479,41 @@ class Position:
                 "end_epoch=True cannot be used with an endless Stream, which has no epochs. Call state_dict() without "
                 "it, because the next iteration continues after the last batch anyway."
             )
-        return self.state(reader, back, end_epoch)
+        if end_epoch:
+            self._first = None  # the program means to leave the epoch
+        state = self.state(reader, back, end_epoch)
+        return self._marks_for(state, reader, back).add_to(state)
+
+    def _marks_for(self, state: State, reader: Reader, back: int) -> Marks:
+        """Return the marks for `state`, which is the position as of `back` next() calls ago."""
+        step, *_ = self._snapshot_before(back)
+        has_batches_left = not is_endless(reader) and not (step is not None and step.last)
+        if self._loaded:
+            is_reading = self._marks.is_open or (self.skipper is not None and self.skipper.is_running)
+        else:  # `back` may rewind into an iteration that has run to its end
+            is_reading = self._active_progress() is not None or (back > 0 and self.step is None)
+        chosen = self._last_chosen_epoch
+        has_extra_iterations = chosen is not None and state["batch"] == 0 and state["epoch"] > chosen + 1
+        return Marks(
+            is_open=state["batch"] > 0 and has_batches_left and is_reading,
+            is_untracked=self._is_untracked(),
+            set_epoch=chosen if has_extra_iterations else None,
+        )
+
+    def _is_untracked(self) -> bool:
+        """Report whether the program trains on Loader.epoch or Loader.batches, so that the position is not its own."""
+        active = self._active_progress()
+        if active is None and not self._has_trained:
+            return self.has_numbered_batches or self.unfollowed > 0
+        is_nested_in_training = active is not None and is_several_steps(active.batches_delivered)
+        return is_several_steps(self.unfollowed) and not is_nested_in_training
+
+    def _warn_if_untracked(self) -> None:
+        """Warn once about a state that is saved inside a Loader.epoch loop. SaveCheck warns about Loader.batches."""
+        is_epoch_loop = is_several_steps(self.unfollowed) and not self.has_numbered_batches
+        if is_epoch_loop and self._is_untracked() and not self._has_warned:
+            self._has_warned = True
+            warn(_UNTRACKED_BATCHES, ResumeWarning)
 
     def _record_save_expectation(self, back: int, end_epoch: bool) -> None:
         """Record whether the state being saved expects the training loop to continue the current epoch.
@@ -425,16 +595,6 @@ class Position:
         """Return the state dict's "epoch" and "batch" without calling the reader process."""
         return _epoch_and_batch(self.step, self._state)
 
-    def warn_if_untracked(self) -> None:
-        """Warn once if the state is saved inside a Loader.epoch loop, whose batches the state does not track.
-
-        A single batch does not trigger the warning, since the program may just have inspected it.
-        """
-        untracked_batches = self.unfollowed
-        if untracked_batches > 1 and not self._has_warned:
-            self._has_warned = True
-            warn(_UNTRACKED_BATCHES, ResumeWarning)
-
     def copy(self, reader: Reader) -> Position:
         """Return a Position for a copied or pickled Loader, which resumes from the current state."""
         other = Position(self.sampler_epoch)
@@ -449,6 +609,8 @@ class Position:
         other._loaded = with_own_flag(state)
         other._told = self._told
         other.has_skipped = self.has_skipped
+        other._marks = self._marks_for(state, reader, back=0)
+        other._saved_epoch, other._last_chosen_epoch = self._saved_epoch, self._last_chosen_epoch
         other._is_newly_loaded = self._is_newly_loaded
         other._copied = not self.has_pending_seek()  # a state from load_state_dict counts as such in the copy too
         other._named = self._named and bool(self._loaded)
@@ -457,9 +619,23 @@ class Position:
 
     # Loading a state.
 
-    def load(self, state: Mapping[str, Any], reader: Reader, sampler_has_epoch: bool) -> None:
+    def load(
+        self, state: Mapping[str, Any], reader: Reader, sampler_has_epoch: bool, marks: Marks | None = None
+    ) -> None:
         """Validate a state dict, and resume from it. sampler_has_epoch is true if a custom sampler has set_epoch."""
+        marks = marks or Marks()
+        if marks.is_untracked:
+            refuse_resume(
+                "The state was saved while the program read loader.epoch() or loader.batches(). state_dict() does not "
+                "track those batches, so they would be repeated. Do not load this state. Instead, pass the number of "
+                "batches that you have trained on to batches(start=...) or epoch(..., skip=...)."
+            )
+        is_rollback = self._has_trained or (self._progress is not None and self._progress.batches_delivered > 1)
         loaded = self._set_loaded_state(state, reader)
+        self._marks, self._saved_epoch, self._is_rollback = marks, loaded["epoch"], is_rollback
+        self._last_chosen_epoch = marks.set_epoch
+        self._is_epoch_from_framework = False
+        self.has_numbered_batches = False
         current = run_settings(reader)
         has_custom_sampler = current["order"] == OWN_SAMPLER  # such a run has no "global_batch" setting
         compared_keys = () if has_custom_sampler else ("order", "global_batch")
@@ -485,8 +661,11 @@ class Position:
             loaded = apply_data_change(loaded, reader)
         # This call raises if the state is incompatible.
         resume_point(loaded, reader, world_size_may_change=not reader.place.known)
+        if not self._loaded:  # the marks belong to a state that an iteration has consumed
+            self._marks, self._saved_epoch = Marks(), 0
         self._loaded = loaded
         self._copied = False
+        self._first = None
         self.owner = None
         self._progress = None
         self.skipper = None
@@ -507,25 +686,6 @@ class Position:
     def has_pending_seek(self) -> bool:
         """Report whether load_state_dict or skip has set a position that no iteration has used yet."""
         return bool(self._loaded) and not self._copied
-
-    def discarded_epoch(self, reader: Reader) -> int | None:
-        """Return the loaded state's epoch if set_epoch has probably moved away from it by mistake, or None otherwise.
-
-        Programs often compute the epoch as steps // len(loader), which is wrong after a configuration change or a skip.
-        """
-        loaded = self._loaded
-        if not loaded or self._copied:
-            return None
-        if self.epoch == loaded["epoch"]:
-            return None
-        # An order is "staged" if the data changed earlier in the run.
-        may_miscount = self.changed or self.has_skipped or reader.parse_order(loaded.get("order")).staged
-        if not may_miscount:
-            return None
-        is_finished = resume_point(loaded, reader).batch >= reader.table["batches"]
-        if is_finished and self.epoch == loaded["epoch"] + 1:  # the normal move to the next epoch
-            return None
-        return int(loaded["epoch"])
 
     # Skipping batches, which works by loading a later state.
 

@@ -15,6 +15,7 @@ from collections.abc import Mapping, Sequence
 from typing import Any, NamedTuple
 
 from .._options.sequences import is_sequence
+from .marks import Marks, split_marks
 
 State = dict[str, Any]  # a state_dict, or some of its entries
 
@@ -94,7 +95,7 @@ def state_for_rank(states: object, rank: int, caller: str = "load_state_dict") -
     """Return the state that this rank should load. caller is the function to name in error messages.
 
     `states` is a single state, a list with one state per rank, or a state that merge_states has merged. Given a list
-    of a Stream's states, the result has the bookmarks of all ranks.
+    of a Stream's states, the result has the bookmarks of all ranks. The result has no marks: see saved_marks.
     """
     if not is_sequence(states):
         return _extract_rank(_check_type(states), rank)
@@ -115,6 +116,12 @@ def state_for_rank(states: object, rank: int, caller: str = "load_state_dict") -
         if state.get("rank") == rank:  # only states with a custom sampler have a "rank"
             return state
     return first  # either the states are identical, or this rank was not in the list
+
+
+def saved_marks(states: Any) -> Marks:
+    """Return the marks of a state, or the first ones that any state in a list has."""
+    marks = (split_marks(state)[0] for state in (states if is_sequence(states) else [states]))
+    return next((each for each in marks if each != Marks()), Marks())
 
 
 class NoStateError(ValueError, KeyError):
@@ -148,6 +155,11 @@ def merge_states(states: Mapping[int, Mapping[str, Any]]) -> State:
     For a Stream, the result contains the bookmarks of all ranks. With a custom sampler, its "order" lists the
     SamplerInfo of each rank: "0: sampler …; 1: sampler …".
     """
+    unmarked = {rank: split_marks(state)[1] for rank, state in states.items()}
+    return saved_marks(list(states.values())).add_to(_merge_unmarked(unmarked))
+
+
+def _merge_unmarked(states: Mapping[int, Mapping[str, Any]]) -> State:
     first_rank, first_state = next(iter(states.items()))
     for rank, state in states.items():
         name = _differing_key(first_state, state)
@@ -190,6 +202,7 @@ def _join_sampler_infos(states: Mapping[int, Mapping[str, Any]]) -> str:
 
 def _extract_rank(state: Mapping[str, Any], rank: int) -> Mapping[str, Any]:
     """Extract one rank's state from a merged state. A rank absent from the saved run gets the first rank's state."""
+    _, state = split_marks(state)
     order = state.get("order")
     if not isinstance(order, str) or not _RANK_ENTRY.match(order):
         return state

@@ -30,6 +30,11 @@ def model_parallel_framework(world_size: int) -> tuple[str, str] | None:
     return None
 
 
+def is_evaluating() -> bool:
+    """Report whether gradients are disabled, which suggests that batches are read for evaluation, not training."""
+    return "torch" in sys.modules and not sys.modules["torch"].is_grad_enabled()
+
+
 def torch_rank_and_size() -> tuple[int, int] | None:
     distributed = sys.modules.get("torch.distributed")
     if distributed is None or not distributed.is_available() or not distributed.is_initialized():

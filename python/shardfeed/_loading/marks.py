@@ -1,0 +1,47 @@
+"""Record what the training loop was doing when it saved a state, so that a wrong resume can be refused.
+
+A state cannot gain keys, so the marks are a prefix of its "order", as in "loop/1(open) over keyed/1(1000)". A state
+without marks has no prefix. Loader.state_dict adds the prefix, and states.py removes it before anything parses "order".
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping
+from typing import Any, NamedTuple
+
+_PREFIX = re.compile(r"loop/1\(([^()]*)\) over ")
+_SET_EPOCH = re.compile(r"set_epoch=([0-9]{1,20})")
+
+
+class Marks(NamedTuple):
+    """The facts about a training loop that its position does not show."""
+
+    is_open: bool = False  # whether the state was saved inside a loop that had batches left
+    is_untracked: bool = False  # whether the program was training on Loader.epoch or Loader.batches
+    set_epoch: int | None = None  # the last argument of set_epoch, if the program has iterated several times since
+
+    def add_to(self, state: dict[str, Any]) -> dict[str, Any]:
+        """Return `state` with these marks in its "order"."""
+        words = ["open"] if self.is_open else []
+        if self.is_untracked:
+            words.append(_untracked_word(state))
+        if self.set_epoch is not None:
+            words.append(f"set_epoch={self.set_epoch}")
+        return {**state, "order": f"loop/1({' '.join(words)}) over {state['order']}"} if words else state
+
+
+def split_marks(state: Mapping[str, Any]) -> tuple[Marks, Mapping[str, Any]]:
+    """Return a state's marks, and the state without them."""
+    order = state.get("order")
+    prefix = _PREFIX.match(order) if isinstance(order, str) else None
+    if prefix is None:
+        return Marks(), state
+    words, set_epoch = prefix[1].split(), _SET_EPOCH.search(prefix[1])
+    marks = Marks("open" in words, _untracked_word(state) in words, int(set_epoch[1]) if set_epoch else None)
+    return marks, {**state, "order": prefix.string[prefix.end() :]}
+
+
+def _untracked_word(state: Mapping[str, Any]) -> str:
+    """Return the mark of an untracked loop. It names the position, so it expires if the program corrects that."""
+    return f"untracked={state.get('epoch')}:{state.get('batch')}"
