@@ -158,7 +158,7 @@ def _move_and_collate(
     """Move each batch to its device, apply the Loader's collate_fn, and yield the result."""
     reader, times = parts.reader, parts.times
     parts.position.save_check.note_numbered_batches()
-    parts.position.has_numbered_batches |= not is_evaluating()
+    is_training = not is_evaluating()
     resumes.note_numbered_batches(times)
     with closing(raw_batches):
         for step, batch in raw_batches if parts.move is None else parts.move(raw_batches, next_is_ready):
@@ -166,6 +166,7 @@ def _move_and_collate(
                 yield batch
                 continue
             parts.note_step(step)
+            parts.position.numbered_batches += is_training
             changes.note_batch(step.epoch, step.number)
             if times.batches == 0 and should_print_stats():
                 stats = partial(status.collect_stats, reader, parts.runner, times)

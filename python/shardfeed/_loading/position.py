@@ -119,7 +119,7 @@ class Position:
 
     # Loader.epoch and Loader.batches loops, which do not move the position.
     unfollowed = 0  # the number of batches that a running training loop of that kind has delivered
-    has_numbered_batches = False  # whether the program has trained on Loader.batches
+    numbered_batches = 0  # the number of batches that Loader.batches has delivered for training
     _has_trained = False  # whether a loop over the Loader itself has ended after several batches
     _has_warned = False  # whether _warn_if_untracked has warned
 
@@ -490,8 +490,10 @@ class Position:
         has_batches_left = not is_endless(reader) and not (step is not None and step.last)
         if self._loaded:
             is_reading = self._marks.is_open or (self.skipper is not None and self.skipper.is_running)
-        else:  # `back` may rewind into an iteration that has run to its end
-            is_reading = self._active_progress() is not None or (back > 0 and self.step is None)
+        elif self._active_progress() is not None:
+            is_reading = True
+        else:  # `back` may rewind into an iteration that has run to its end, or to the loaded state
+            is_reading = back > 0 and (self.step is None or (step is None and self._marks.is_open))
         chosen = self._last_chosen_epoch
         has_extra_iterations = chosen is not None and state["batch"] == 0 and state["epoch"] > chosen + 1
         return Marks(
@@ -504,14 +506,14 @@ class Position:
         """Report whether the program trains on Loader.epoch or Loader.batches, so that the position is not its own."""
         active = self._active_progress()
         if active is None and not self._has_trained:
-            return self.has_numbered_batches or self.unfollowed > 0
+            peeked = 0 if self._progress is None else self._progress.batches_delivered
+            return self.numbered_batches > peeked or self.unfollowed > 0
         is_nested_in_training = active is not None and is_several_steps(active.batches_delivered)
         return is_several_steps(self.unfollowed) and not is_nested_in_training
 
     def _warn_if_untracked(self) -> None:
         """Warn once about a state that is saved inside a Loader.epoch loop. SaveCheck warns about Loader.batches."""
-        is_epoch_loop = is_several_steps(self.unfollowed) and not self.has_numbered_batches
-        if is_epoch_loop and self._is_untracked() and not self._has_warned:
+        if is_several_steps(self.unfollowed) and self._is_untracked() and not self._has_warned:
             self._has_warned = True
             warn(_UNTRACKED_BATCHES, ResumeWarning)
 
@@ -635,7 +637,7 @@ class Position:
         self._marks, self._saved_epoch, self._is_rollback = marks, loaded["epoch"], is_rollback
         self._last_chosen_epoch = marks.set_epoch
         self._is_epoch_from_framework = False
-        self.has_numbered_batches = False
+        self.numbered_batches = 0
         current = run_settings(reader)
         has_custom_sampler = current["order"] == OWN_SAMPLER  # such a run has no "global_batch" setting
         compared_keys = () if has_custom_sampler else ("order", "global_batch")

@@ -2,6 +2,7 @@
 
 import json
 import pickle
+import warnings
 from functools import partial
 from itertools import islice
 
@@ -175,7 +176,6 @@ def test_training_loop_with_one_step_left_is_no_peek(path, peeks_inside):
     assert train(restored(make, save_inside_loop(make(), 0, saved)), saved) == train(make(), 0)[saved:]
 
 
-@pytest.mark.filterwarnings("ignore:state_dict.. does not track")
 @pytest.mark.parametrize("steps", [1, 3])
 @pytest.mark.parametrize("read", [lambda loader, n: loader.epoch(0, n), lambda loader, n: loader.batches(n, 6)])
 def test_state_saved_in_an_untracked_loop_is_refused(path, read, steps):
@@ -183,9 +183,12 @@ def test_state_saved_in_an_untracked_loop_is_refused(path, read, steps):
     loader = make()
     batches = read(loader, 0)
     ids(islice(batches, steps))
+    with warnings.catch_warnings():
+        warnings.simplefilter("ignore", ResumeWarning)
+        state = loader.state_dict()
     with pytest.raises(ValueError, match=r"saved while the program read loader.epoch\(\).*Do not load this state"):
-        restored(make, loader.state_dict())
-    assert ids(read(make(), steps)) == ids(batches)
+        restored(make, state)
+    assert ids(read(make(), steps)) == ids(restored(make, {**state, "batch": steps})) == ids(batches)
 
 
 def test_untracked_reads_inside_a_training_loop_leave_the_state_valid(path):
