@@ -220,7 +220,7 @@ class Position:
             return
         cause = (
             f"The loaded state was saved in epoch {saved_epoch}, but set_epoch({epoch}) was called, so rows would be "
-            f"{'repeated' if epoch < saved_epoch else 'lost'}. Start the training loop at state[\"epoch\"]."
+            f'{"repeated" if epoch < saved_epoch else "lost"}. Start the training loop at state["epoch"].'
         )
         way_out = f'To start epoch {epoch} on purpose, load {{**state, "epoch": {epoch}, "batch": 0}}.'
         if self._repeats_an_epoch():

@@ -8,9 +8,11 @@ Later scenarios load the checkpoints of earlier ones, so debug the first one tha
 
 import itertools
 import logging
+import os
 import shutil
 import warnings
 from pathlib import Path
+from unittest import mock
 
 import lightning
 import numpy
@@ -26,9 +28,7 @@ from trainer_run import train_with_trainer
 from wrong_resumes import refused_then_accepted
 
 logging.getLogger("lightning.pytorch").setLevel(logging.ERROR)
-warnings.filterwarnings(
-    "error", ".*(without its saved state|loaded state was saved in epoch|cannot resume from the exact)"
-)
+warnings.filterwarnings("error", ".*(without its saved state|loaded state was saved in epoch)")
 
 FIRST = {"a": 3, "b": 1}, 32  # the source weights and the epoch length in rows (8 batches)
 OTHER = {"b": 3, "a": 1, "c": 1}, 32
@@ -109,6 +109,14 @@ def train_with_lightning(loader, start, end, at_epoch_end=False, estimates=False
     return seen
 
 
+def train_after_refusal(train, make, start, end):
+    """Check that the Loader's state is refused, and return the batches of a run that accepts the wrong resume."""
+    with pytest.raises(ValueError, match="Cannot resume from the Loader state.*SHARDFEED_STRICT_RESUME=accept"):
+        train(make(), start, end)
+    with mock.patch.dict(os.environ, SHARDFEED_STRICT_RESUME="accept"), pytest.warns(match="Cannot resume from"):
+        return train(make(), start, end)
+
+
 def check_mixture_changes(train):
     for stages in (
         [(FIRST, 3), (OTHER, 8), (OTHER, 16), (OTHER, 19), (OTHER, 26)],
@@ -123,8 +131,7 @@ def check_mixture_changes(train):
     with pytest.raises(ValueError, match="(?i)allow_?changes"):
         train(make_loader(OTHER, allow_changes=False), 13, 15)
     if train is not train_with_lightning:  # with Lightning, a different dataset in mid-epoch has always been an error
-        with pytest.warns(UserWarning, match="cannot resume from the exact"):
-            assert train(Loader("c", 4), 13, 15) == take(Loader("c", 4), 15)[13:]
+        assert train_after_refusal(train, lambda: Loader("c", 4), 13, 15) == take(Loader("c", 4), 15)[13:]
 
 
 @scenario
@@ -216,20 +223,18 @@ def trainer_resumes_with_different_global_batch_size():
     train_with_trainer(make_loader(FIRST, allow_changes=False), 0, 2)
     assert train_with_trainer(make_loader(FIRST), 2, 6, accumulation=2) == want[2:]
     assert sum(train_with_trainer(make_loader(FIRST, 8), 2, 6), []) == sum(want[2:], [])
-    with pytest.warns(UserWarning, match="cannot resume from the exact"):
-        assert (
-            train_with_trainer(make_loader(FIRST, 3, allow_changes=False), 2, 4) == take(make_loader(FIRST, 3), 4)[2:]
-        )
+    accepted = train_after_refusal(train_with_trainer, lambda: make_loader(FIRST, 3, allow_changes=False), 2, 4)
+    assert accepted == take(make_loader(FIRST, 3), 4)[2:]
 
 
 @scenario
-def warns_if_set_epoch_conflicts_with_loaded_state():
+def raises_if_set_epoch_conflicts_with_loaded_state():
     first, second = make_loader(FIRST), make_loader(LONGER)
     take(first, 11)
     for batches in second, skip_first_batches(second, 11):
         second.load_state_dict(first.state_dict())
         second.set_epoch(11 // len(second))
-        with pytest.warns(UserWarning, match=r"loaded state was saved in epoch 1, but set_epoch\(0\) was called"):
+        with pytest.raises(ValueError, match=r"loaded state was saved in epoch 1, but set_epoch\(0\) was called"):
             take(batches, 1)
 
 
@@ -298,7 +303,7 @@ def check_one_rank(rank, world):
     load_state_does_not_affect_fresh_iteration()
     skip_first_batches_uses_saved_epoch()
     trainer_resumes_with_different_global_batch_size()
-    warns_if_set_epoch_conflicts_with_loaded_state()
+    raises_if_set_epoch_conflicts_with_loaded_state()
     shutil.rmtree("trainer")
     train_with_trainer(make_loader(FIRST, order="streaming:auto"), 0, 2)
     train_with_accelerate(make_loader(FIRST, order="streaming:auto"), 0, 2)
