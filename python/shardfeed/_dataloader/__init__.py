@@ -93,8 +93,8 @@ raises ValueError. map_resume.py handles several special cases:
 
 Augmentation is not replayed. MapReader seeds the global RNGs from each batch's position in the run, so a batch gets the
 same random numbers in any worker and after a restart (batch_seeds.py). With SHARDFEED_SEEDS=pytorch, each worker is
-seeded only once, as in PyTorch, so a resumed run has the same rows but different augmentation. seed_warnings.py warns
-if our seeding changes the meaning of a program.
+seeded only once, as in PyTorch, so a resumed run has the same rows but different augmentation. corrections.py changes
+the seeds of a program that relies on two batches getting equal or different random numbers.
 
 
 Resuming an IterableDataset

@@ -41,7 +41,6 @@ from .map_style.map_resume import ResumedMapIteration, make_dummy_iter_calls
 from .reading import reader_settings
 from .reading.reader_spec import ReaderSpec
 from .recovery import recovery_settings
-from .seeding.seed_warnings import LoaderSetup
 from .state.rank_sharding import has_only_known_samplers, share_of
 from .state.record import Record, SamplerStates
 from .state.sampler_stack import SamplerStack, Snapshot, TorchLoader
@@ -57,7 +56,6 @@ class BaseIterator(_BaseDataLoaderIter):
     # _begin_iteration sets these attributes.
     _iteration: MapIteration | IterableIteration
     _samplers: SamplerStack
-    _setup: LoaderSetup  # identifies similar loaders, for warnings about seeds
     _began_from: Record | None  # the loaded state from which this iteration began, if any
     _tracks_epoch_in_state: bool  # whether only the state_dict of an IterableDataset tracks the epoch
 
@@ -75,7 +73,6 @@ class BaseIterator(_BaseDataLoaderIter):
         if torchdata_state is not None:
             position.pending = self._convert_torchdata_state(torchdata_state, loader, samplers)
         self._began_from = position.loaded  # a property that returns position.pending, now a Record or None
-        self._setup = LoaderSetup(loader, samplers)
         self._samplers = samplers
         is_iterable = isinstance(loader.dataset, IterableDataset)
         self._tracks_epoch_in_state = is_iterable and resume_checks.tracks_epoch_in_state(loader.dataset)
@@ -301,7 +298,7 @@ class BaseIterator(_BaseDataLoaderIter):
             sampled=reader_settings.sampled_rows_bitmap(loader),
             torch_seeds=self._torch_seeds,
             # Whether the reader reports its first batch that used random numbers, to compare between iterations.
-            compares=seeds_each_batch and self._began_from is None and not position.comparer.has_warned,
+            compares=seeds_each_batch,
         )
 
     def _known_epoch_length(self, record: Record) -> int | None:

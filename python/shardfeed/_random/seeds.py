@@ -91,7 +91,7 @@ def seed_from(text: bytes, torch_mask: int = 2**64 - 1) -> None:
 
     torch_mask selects the bits of torch's seed to keep, for callers that need the seed to fit in an int64.
     """
-    for_random, for_torch, for_numpy, for_sample = _derive_seeds(text)
+    for_random, for_torch, for_numpy, for_sample = derive_seeds(text)
     _current.replace(for_sample)
     if not this_thread.owns:
         return
@@ -121,7 +121,7 @@ def _is_non_mt19937_random_state(generator: Any) -> bool:
 
 def torch_seed(text: bytes, torch_mask: int = 2**64 - 1) -> int:
     """Return the seed that seed_from gives torch, without seeding anything."""
-    _, for_torch, _, _ = _derive_seeds(text)
+    _, for_torch, _, _ = derive_seeds(text)
     return for_torch & torch_mask
 
 
@@ -133,7 +133,7 @@ def torch_seeder(*key: object) -> Callable[[int], int]:
 
 def set_sample_seed(text: bytes) -> None:
     """Set the value of sample_seed as seed_from does, without seeding the global generators."""
-    _, _, _, for_sample = _derive_seeds(text)
+    _, _, _, for_sample = derive_seeds(text)
     _current.replace(for_sample)
 
 
@@ -142,7 +142,7 @@ def _template(key: tuple[object, ...]) -> bytes:
     return " ".join(map(str, key)).encode() + b" %d"
 
 
-def _derive_seeds(text: bytes) -> tuple[int, ...]:
+def derive_seeds(text: bytes) -> tuple[int, ...]:
     """Return the seeds for random, torch, numpy and sample_seed. Resumed runs rely on these exact values."""
     # Each generator needs a different seed, because numpy and torch produce the same numbers from the same seed.
     hashed = _EMPTY_HASH.copy()

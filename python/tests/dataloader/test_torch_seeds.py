@@ -1,7 +1,5 @@
 """Tests that SHARDFEED_SEEDS=pytorch reproduces PyTorch's random numbers.
 
-With the default seeding, a program must get a warning if it relies on PyTorch's seeding behavior.
-
 In the randomized test, each seed generates a program with up to three loaders. To try more seeds:
 
     SHARDFEED_TEST_DATALOADERS=2000 python -m pytest python/tests/dataloader/test_torch_seeds.py
@@ -11,7 +9,6 @@ import itertools
 import os
 import random
 import warnings
-from functools import partial
 
 import numpy
 import pytest
@@ -34,7 +31,6 @@ from torch.utils import data
 
 import shardfeed
 from shardfeed import DataLoader
-from shardfeed._dataloader.seeding import seed_warnings
 
 PROGRAMS = int(os.environ.get("SHARDFEED_TEST_DATALOADERS", "30"))
 DRAWS = {
@@ -44,12 +40,6 @@ DRAWS = {
 }
 
 pytestmark = pytest.mark.filterwarnings("error::UserWarning", "ignore:This DataLoader will create")
-
-
-@pytest.fixture(autouse=True)
-def new_program(monkeypatch):
-    """Clear the history kept by seed_warnings, so that earlier tests cannot trigger a warning."""
-    monkeypatch.setattr(seed_warnings, "_seen", [])
 
 
 @pytest.fixture
@@ -259,226 +249,3 @@ def test_resume_keeps_row_order_without_repeating_augmentation(options, given, t
     assert set(noise_of(before)).isdisjoint(noise_of(got))
     if not options:
         assert got == want
-
-
-# Tests for the default seeding.
-
-
-def collect_warnings(program):
-    with warnings.catch_warnings(record=True) as caught:
-        warnings.simplefilter("always")
-        program()
-    return [str(each.message) for each in caught if "This DataLoader will create" not in str(each.message)]
-
-
-def make_sharded_loader(dataset, **options):
-    return DataLoader(dataset, 4, sampler=data.DistributedSampler(dataset, 2, 0), **options)
-
-
-def run_epochs(*loaders):
-    for epoch in range(3):
-        for loader in loaders:
-            getattr(loader.sampler, "set_epoch", int)(epoch)
-        list(zip(*loaders))
-
-
-def read_two_views_alternately(dataset, **options):
-    loaders = make_sharded_loader(dataset(), **options), make_sharded_loader(dataset(), **options)
-    for loader in loaders * 2:
-        list(loader)
-
-
-def read_two_views_with_same_seed(dataset, **options):
-    # Ignore the options, because with workers PyTorch also produces two identical views.
-    run_epochs(*(DataLoader(dataset(), 4, shuffle=True, generator=torch.Generator().manual_seed(1)) for _ in range(2)))
-
-
-def new_sampler_for_each_epoch(dataset, **options):
-    rows = dataset()
-    for _ in range(2):
-        list(make_sharded_loader(data.Subset(rows, range(12)), **options))
-
-
-def reseed_before_each_epoch(dataset, **options):
-    loader = make_sharded_loader(dataset(), **options)
-    for _ in range(3):
-        seed_all(4)
-        list(loader)
-
-
-@pytest.mark.parametrize("workers", [0, 1])
-@pytest.mark.parametrize("name", [*DRAWS, "photos"])
-@pytest.mark.parametrize(
-    "program, words",
-    [
-        (
-            lambda dataset, **options: run_epochs(
-                make_sharded_loader(dataset(), **options), make_sharded_loader(dataset(), **options)
-            ),
-            "two augmented views",
-        ),
-        (read_two_views_alternately, "two augmented views"),
-        (read_two_views_with_same_seed, "two augmented views"),
-        (new_sampler_for_each_epoch, "two augmented views"),
-        (reseed_before_each_epoch, "fixed noise"),
-    ],
-)
-def test_warns_once_if_program_relies_on_pytorch_seeding(program, words, name, workers, photos):
-    class Rows(Noisy):
-        def __getitem__(self, row):
-            return DRAWS[name]()
-
-    dataset = Rows
-    if name == "photos":
-        from image_folders import training_transform
-        from torchvision.datasets import ImageFolder
-
-        dataset = partial(ImageFolder, photos, training_transform())
-    seed_all(100)
-    said = collect_warnings(lambda: program(dataset, num_workers=workers))
-    assert len(said) == 1
-    assert words in said[0] and "SHARDFEED_SEEDS=pytorch" in said[0]
-
-
-def test_warns_if_image_folder_is_recreated_each_epoch(photos):
-    def predict():
-        list(make_sharded_loader(make_image_folder(photos)))
-
-    assert collect_warnings(predict) == []
-    [said] = collect_warnings(predict)
-    assert "two augmented views" in said
-
-
-def test_warns_if_evaluation_uses_fixed_worker_seeds():
-    loader = DataLoader(Noisy(), 4, num_workers=2, worker_init_fn=seed_from_worker_id)
-    list(loader)
-    with pytest.warns(UserWarning, match="fixed noise.*SHARDFEED_SEEDS=pytorch"):
-        list(loader)
-    list(loader)
-
-
-@pytest.mark.parametrize("first_noisy_row", [0, 9])
-def test_fixed_worker_seeds_warn_even_if_loader_is_recreated(first_noisy_row):
-    class Masked(Noisy):
-        def __getitem__(self, row):
-            return numpy.random.rand() if row >= first_noisy_row else 0.0
-
-    def evaluate():
-        list(DataLoader(Masked(), 4, num_workers=1, worker_init_fn=seed_from_worker_id))
-
-    assert collect_warnings(evaluate) == []
-    [said] = collect_warnings(evaluate)
-    assert "fixed noise" in said
-
-
-class SelfSeedingDataset(Noisy):
-    def __getitem__(self, row):
-        seed_all(row)
-        return super().__getitem__(row)
-
-
-class UnusedNoiseDataset(Noisy):
-    def __getitem__(self, row):
-        return super().__getitem__(row)[0]
-
-
-def evaluate_three_times(dataset, **options):
-    loader = DataLoader(dataset, 4, **options)
-    for _ in range(3):
-        list(loader)
-
-
-def rerun_with_same_seed(workers):
-    dataset = Noisy()
-    for count in workers, workers, 1 - workers:
-        torch.manual_seed(8)
-        random.random()
-        list(make_sharded_loader(dataset, num_workers=count))
-
-
-def restart_at_last_epoch(workers):
-    whole, rest = make_sharded_loader(Noisy(), num_workers=workers), make_sharded_loader(Noisy(), num_workers=workers)
-    run_epochs(whole)
-    rest.sampler.set_epoch(2)
-    list(rest)
-
-
-def peek_then_train(workers):
-    loader = make_sharded_loader(Noisy(), num_workers=workers)
-    next(iter(loader))
-    run_epochs(loader)
-    run_epochs(loader)
-
-
-def reseed_generator_each_epoch(workers):
-    loader = DataLoader(Noisy(), 4, num_workers=workers, generator=torch.Generator())
-    for _ in range(2):
-        loader.generator.manual_seed(3)
-        list(loader)
-
-
-CORRECT = {
-    "training and validation": lambda workers: run_epochs(
-        make_sharded_loader(Noisy(), num_workers=workers), make_sharded_loader(Noisy(14), num_workers=workers)
-    ),
-    "views with two seeds": lambda workers: run_epochs(
-        *(
-            make_sharded_loader(Noisy(), num_workers=workers, generator=torch.Generator().manual_seed(seed))
-            for seed in range(2)
-        )
-    ),
-    "two loaders without noise": lambda workers: run_epochs(
-        make_sharded_loader(range(22), num_workers=workers), make_sharded_loader(range(22), num_workers=workers)
-    ),
-    "a Dataset that seeds itself": lambda workers: run_epochs(
-        *(make_sharded_loader(SelfSeedingDataset(), num_workers=workers) for _ in range(2))
-    ),
-    "evaluation with new noise": lambda workers: evaluate_three_times(
-        Noisy(), num_workers=workers, worker_init_fn=seed_from_worker_seed
-    ),
-    "evaluation with a sampler": lambda workers: evaluate_three_times(
-        Noisy(), num_workers=workers, sampler=data.DistributedSampler(Noisy(), 2, 0)
-    ),
-    "evaluation whose draws change nothing": lambda workers: evaluate_three_times(
-        UnusedNoiseDataset(), num_workers=workers, worker_init_fn=seed_from_worker_id
-    ),
-    "persistent workers": lambda workers: evaluate_three_times(
-        Noisy(), num_workers=1, persistent_workers=True, worker_init_fn=seed_from_worker_id
-    ),
-    "shuffled with fixed workers": lambda workers: evaluate_three_times(
-        Noisy(), num_workers=workers, shuffle=True, worker_init_fn=seed_from_worker_id
-    ),
-    "a batch without values": lambda workers: evaluate_three_times(
-        Noisy(), collate_fn=lambda _: torch.empty(2, device="meta")
-    ),
-    "a run again": rerun_with_same_seed,
-    "a restart": restart_at_last_epoch,
-    "a peek": peek_then_train,
-    "fixed by the generator": reseed_generator_each_epoch,
-}
-
-
-@pytest.mark.parametrize("workers", [0, 1])
-@pytest.mark.parametrize("name", CORRECT)
-def test_no_warning_for_a_correct_program(name, workers):
-    seed_all(100)
-    assert collect_warnings(lambda: CORRECT[name](workers)) == []
-
-
-@pytest.mark.parametrize("numpy_seeds, warned", [((0, 1), 1), ((0, 0), 0)])
-def test_warns_if_ranks_differ_only_in_numpy_seed(numpy_seeds, warned, tmp_path, monkeypatch):
-    def run(rank):
-        torch.distributed.init_process_group("gloo", init_method=f"file://{tmp_path}/store", rank=rank, world_size=2)
-        seed_all(31)
-        numpy.random.seed(numpy_seeds[rank])
-        said = collect_warnings(lambda: evaluate_three_times(Noisy()))
-        (tmp_path / f"said-{rank}").write_text("\n".join(said))
-        torch.distributed.barrier()
-
-    monkeypatch.setenv("GLOO_SOCKET_IFNAME", "lo")
-    torch.multiprocessing.start_processes(run, nprocs=2, start_method="fork")
-    said = [line for file in tmp_path.glob("said-*") for line in file.read_text().splitlines()]
-    assert len(said) == warned
-    assert all(
-        "rank 0" in line.lower() and "rank 1" in line.lower() and "SHARDFEED_SEEDS=pytorch" in line for line in said
-    )

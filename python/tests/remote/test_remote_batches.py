@@ -64,14 +64,13 @@ def test_batches_and_states_match_local_workers(cluster, tmp_path):
 
 
 @pytest.mark.parametrize("threads", [1, 2])
-def test_identical_augmentations_in_two_loaders_warn(cluster, threads):
+def test_two_loaders_give_different_views(cluster, threads):
     cluster.add(threads)
     rows = RandomDataset()
     first, second = (
         make_loader(rows, cluster.address, sampler=torch.utils.data.DistributedSampler(rows, 1, 0)) for _ in "ab"
     )
-    with pytest.warns(UserWarning, match="two augmented views"):
-        list(zip(first, second))
+    assert all(snapshot(one) != snapshot(other) for one, other in zip(first, second))
 
 
 def test_references_to_global_rngs_are_seeded(cluster):
@@ -86,14 +85,14 @@ def test_references_to_global_rngs_are_seeded(cluster):
     assert_matches_local(FunctionDataset(sample), cluster.address)
 
 
-def test_constant_worker_seed_warns(cluster):
+def test_constant_worker_seed_fixes_noise(cluster):
     cluster.add()
     loader = make_loader(RandomDataset(), cluster.address, shuffle=False, worker_init_fn=random.seed)
-    with pytest.warns(UserWarning, match="fixed noise"):
-        read_batches(loader, 2)
+    first, second = ([from_random.tolist() for _, _, _, from_random, _, _ in loader] for _ in range(2))
+    assert first == second
 
 
-def test_restarted_persistent_worker_causes_no_seed_warning(cluster, tmp_path):
+def test_restarted_persistent_worker_does_not_repeat_noise(cluster, tmp_path):
     cluster.add(1, machine_name_setup("a"))
     after_first_epoch = {8: lambda: os.kill(*reader_pids(tmp_path), signal.SIGKILL)}
     options = dict(shuffle=False, persistent_workers=True, num_workers=1, prefetch_factor=1)

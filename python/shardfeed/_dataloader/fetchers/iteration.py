@@ -8,6 +8,8 @@ from __future__ import annotations
 from typing import Protocol
 
 from ..reading.reader_spec import ReaderTask, Result
+from ..seeding.batch_seeds import BatchTask
+from ..seeding.first_batch import FirstBatch
 from ..state.record import Progress
 
 
@@ -34,3 +36,13 @@ class Iteration(Protocol):
 
     def record_result(self, task: ReaderTask, worker: int, result: Result) -> bool:
         """Record a task's result, and report whether it should be delivered to the training loop."""
+
+
+class CorrectingIteration(Iteration, Protocol):
+    """An Iteration whose readers set Result.first. Only MapIteration asks them to."""
+
+    def correct_seeds(self, task: BatchTask, batch: FirstBatch) -> bool:
+        """Report whether `batch` has changed the seeds. If so, all undelivered tasks must be reseeded and run again."""
+
+    def reseed(self, task: BatchTask) -> BatchTask:
+        """Return `task` with the corrected seeds."""

@@ -64,7 +64,7 @@ class IterableReader:
         return self._pending.popleft() if self._pending else self._run_task(task)
 
     def watch_for_rng_use(self) -> None:
-        """Do nothing. RNG use is tracked only for seeding warnings, which do not apply to an IterableDataset."""
+        """Do nothing. RNG use is tracked only to correct the seeds of a map-style Dataset."""
 
     def _run_task(self, task: ReadTask) -> Result:
         """Return the next batch and the Dataset's new position, or only the position if the data has run out."""

@@ -24,12 +24,15 @@ from ..._base.hints import Index
 from ..._workers.outputs.copying import copy_row
 from ..fetchers.fetching import Fetcher
 from ..reading.reader_spec import Result
-from ..seeding.batch_seeds import BatchTask, batch_key
+from ..seeding.batch_seeds import BatchTask, batch_key, with_corrected_keys
+from ..seeding.first_batch import FirstBatch
+from ..seeding.loader_setup import LoaderSetup
 from ..seeding.run_seeds import count_repeat
 from ..state import sampler_states
 from ..state.fingerprint import dataset_length, extend_checksum, fingerprint, full_fingerprint
 from ..state.record import Progress, Record
 from ..state.sampler_stack import SamplerStack, Snapshot, TorchLoader
+from ..state.seed_history import SeedKey
 from ..tracking.position import Position
 from ..tracking.rewind_log import max_rewind
 from ..tracking.torch_iterator import TorchIterator, indices_of
@@ -65,7 +68,10 @@ class MapIteration:
         self._position = position
         self._unrestored_generators = unrestored_generators
         runs_worker_init = loader.num_workers and loader.worker_init_fn
-        self._shard = shard_key(loader, samplers, record.rank if runs_worker_init else 0)
+        self.shard = shard_key(loader, samplers, record.rank if runs_worker_init else 0)
+        self.setup = LoaderSetup(loader.dataset, loader.worker_init_fn)
+        self._has_corrected_seeds = False
+        record.seed_history = position.seed_corrector.initial_history(record)
         self._indices: Iterator[Index] = iter(())  # yields batches of indices; set by a replay, and by begin()
         self._pending: deque[BatchTask] = deque()  # tasks drawn while resuming, which are submitted first
         self._is_large = needs_compact_indices(samplers)
@@ -98,11 +104,32 @@ class MapIteration:
     def next_task(self) -> BatchTask | None:
         """Return the task for the next batch, or None at the end of the epoch."""
         if self._pending:
-            return self._pending.popleft()
+            return self.reseed(self._pending.popleft())
         if not self._unrestored_generators:
             return self._sample_task()
         with self._position.shuffling.use_saved_rngs(self._unrestored_generators):
             return self._sample_task()
+
+    def correct_seeds(self, task: BatchTask, batch: FirstBatch) -> bool:
+        """Correct the seeds, given the first batch that used random numbers. Report whether they have changed.
+
+        If so, the caller must pass all undelivered tasks to reseed, including `task`, and run them again.
+        """
+        if self._has_corrected_seeds:  # a new worker has reported the batch again
+            return False
+        self._has_corrected_seeds = True
+        corrector, has_auto_workers = self._position.seed_corrector, self._position.times.pacer.settings.auto
+        self.record.seed_history = corrector.correct(self, self._samplers, task, batch, has_auto_workers)
+        reseeded = self.reseed(task)
+        return (reseeded.key, reseeded.other_keys) != (task.key, task.other_keys)
+
+    def reseed(self, task: BatchTask) -> BatchTask:
+        """Return `task` with the keys that result from the current corrections to the seeds."""
+        key, history = self.record.key, self.record.seed_history
+        if key is None or history is None:
+            return task
+        extra_epochs, number_in_epoch = self._split_into_epochs(task.number)
+        return with_corrected_keys(task, history, SeedKey(*key), extra_epochs, self.shard, number_in_epoch)
 
     def record_result(self, task: BatchTask, worker: int, result: Result) -> bool:
         """Record that a batch is being delivered to the training loop. Return True, which means "deliver it".
@@ -194,12 +221,11 @@ class MapIteration:
         if record.key is None:
             record.key = self._seed_components(indices)
         root, epoch, repeat = record.key
-        if self._batches_per_epoch:  # with 100 batches per epoch, batch 250 is seeded as batch 50, two epochs later
-            extra_epochs, number_in_epoch = divmod(record.drawn, self._batches_per_epoch)
-        else:
-            extra_epochs, number_in_epoch = 0, record.drawn
-        key = batch_key(root, epoch + extra_epochs, repeat, self._shard, number_in_epoch)
+        extra_epochs, number_in_epoch = self._split_into_epochs(record.drawn)
+        key = batch_key(root, epoch + extra_epochs, repeat, self.shard, number_in_epoch)
         task = BatchTask(record.drawn, indices, full_fingerprint(indices), key)
+        if record.seed_history is not None and record.seed_history.has_corrections:
+            task = self.reseed(task)
         if task.number == 0:
             record.first_checksum = task.checksum
         has_stateful_sampler = record.sampler_states is not None
@@ -209,6 +235,10 @@ class MapIteration:
         record.drawn += 1
         record.checksum = extend_checksum(record.checksum, task.checksum)
         return task
+
+    def _split_into_epochs(self, number: int) -> tuple[int, int]:
+        """Return how a batch is seeded: with 100 batches per epoch, batch 250 is 2 epochs later, and is batch 50."""
+        return divmod(number, self._batches_per_epoch) if self._batches_per_epoch else (0, number)
 
     def _seed_components(self, first_indices: Index) -> tuple[int, int, int]:
         """Return the (run seed, epoch, repeat count) from which this iteration's batch seeds are derived.

@@ -43,7 +43,7 @@ class MapReader:
 
         needs_seeds = spec.may_use_random_numbers()
         collation = collation_for(spec.collate_fn, spec.batched, context, self._recorder)
-        self.seeder = Seeder(spec.torch_seeds, finds_first_batch=spec.compares and needs_seeds)
+        self.seeder = Seeder(spec.torch_seeds, spec.compares and needs_seeds, in_main_process=not context.workers)
         self._builder = builder_for(spec, context, self.seeder, collation, self.runner)
         self._seeds_whole_batch = needs_seeds and not self._builder.seeds_samples
 
@@ -74,7 +74,7 @@ class MapReader:
             restore_seeds(saved)
 
     def watch_for_rng_use(self) -> None:
-        """Start checking whether loading a batch uses random numbers, so that the loader can warn about seeding."""
+        """Start checking whether loading a batch uses random numbers, so that the loader can correct its seeds."""
         self.seeder.watch_for_rng_use()
 
     def _run_task(self, task: BatchTask) -> Result:
@@ -101,7 +101,7 @@ class MapReader:
                     skipped = bad_rows.skipped
                 else:
                     batch = self._builder.build(task)
-            first_random_batch = self.seeder.end_batch(task, batch)
+            first_random_batch = self.seeder.end_batch()
         except Exception as error:
             return Result(failure=self._wrap_error(error, task), native=self._recorder.report())
         finally:

@@ -73,7 +73,7 @@ class Reader(Protocol):
         """Run `task` and return its result."""
 
     def watch_for_rng_use(self) -> None:
-        """Start checking whether loading a batch uses random numbers, so that the loader can warn about seeding."""
+        """Start checking whether loading a batch uses random numbers, so that the loader can correct its seeds."""
 
 
 @dataclass
@@ -94,7 +94,7 @@ class ReaderSpec:
     native: Settings  # the settings for image transforms in Go
     sampled: bytes = ALL  # the set of rows that the sampler may yield, if the Dataset replaces bad rows
     torch_seeds: bool = False  # whether to seed only as PyTorch does
-    compares: bool = False  # whether to fill in Result.first, which seed_warnings.py compares between iterations
+    compares: bool = False  # whether to fill in Result.first, which corrections.py compares between iterations
     reseeding: Reseeding = Reseeding()  # when to reseed the generators that worker_init_fn has seeded
     recovery: Recovery = Recovery()
 

@@ -57,7 +57,7 @@ class Builder:
         self._read: Callable[[ReaderTask], Result] | None = None
         self._cleanup = ExitStack()  # stops the reader's threads and its Go process
         self._has_built = False
-        self._comparing_reader: Reader | None = None  # the reader, or None if no seed warnings are needed
+        self._comparing_reader: Reader | None = None  # the reader, or None if it need not report its first random batch
 
     def start(self, context: WorkerContext) -> Callable[[_Call], object]:
         self._context = context._replace(next_tasks=list)
@@ -107,9 +107,9 @@ class Builder:
         self._initial_states = get_states()
 
     def build_first(self, task: bytes) -> Reply:
-        """Build the pool's first batch, and start checking whether batches use random numbers, for seeding warnings.
+        """Build the pool's first batch, and start checking whether batches use random numbers, to correct seeds.
 
-        seed_warnings.py needs that check to begin with a new worker's generators, but this child may already have
+        corrections.py needs that check to begin with a new worker's generators, but this child may already have
         built other batches.
         """
         if self._comparing_reader is not None:

@@ -28,21 +28,28 @@ workers, and REPEAT is 0. The other parts are:
   - ROW is the index that the sampler yielded, or -1 if that index is neither an integer nor a tensor.
 
 With skip_bad, the second string also reseeds the generators before a replacement is read. ROW is then the replacement.
+
+corrections.py may change these strings for each generator separately. It takes ROOT, EPOCH and REPEAT from an earlier
+iteration, or appends "+VIEW.VARIANT" to SHARD if either number is not 0. VIEW separates the loaders of a process, and
+VARIANT separates ranks. sample_seed() and albumentations use the same string as torch.
 """
 
 from __future__ import annotations
 
+import random
 from numbers import Integral
 from typing import NamedTuple
 
+import numpy
 import torch
 
-from ..._base.hints import Collated, Index
+from ..._base.hints import Index
 from ..._base.indices import format_rows, index_list
-from ..._random.seeds import sample_seed, seed_from, set_sample_seed
+from ..._random.seeds import derive_seeds, sample_seed, seed_from, set_sample_seed
 from ..._random.threads import owns_generators
 from ..state.allowed_rows import AllowedRows
 from ..state.fingerprint import LOW_BITS
+from ..state.seed_history import SeedHistory, SeedKey
 from . import augmenters
 from .first_batch import FirstBatch, FirstBatchFinder
 
@@ -56,6 +63,7 @@ class BatchTask(NamedTuple):
     indices: Index  # the indices that the sampler yielded
     checksum: int  # the checksum of the indices
     key: str  # "ROOT EPOCH REPEAT SHARD BATCH", from which the seeds are derived
+    other_keys: tuple[str, str] | None = None  # the keys for random and numpy, if either differs from `key`
 
     # The remaining fields are used only with skip_bad. restarting_pool.py defines suspect, fatal and control rows.
     suspect_rows: tuple[Index, ...] = ()
@@ -71,6 +79,20 @@ class BatchTask(NamedTuple):
 def batch_key(root: int, epoch: int, repeat: int, shard: str, batch: int) -> str:
     """Return the string that identifies a batch within a training run, from which its seeds are derived."""
     return f"{root} {epoch} {repeat} {shard} {batch}"
+
+
+def with_corrected_keys(
+    task: BatchTask, history: SeedHistory, default_key: SeedKey, extra_epochs: int, shard: str, batch: int
+) -> BatchTask:
+    """Return `task` with the keys that result from the corrections in `history`."""
+    keys = []
+    for name in "torch", "random", "numpy":
+        root, epoch, repeat, view = history.key_for(name, default_key)
+        variant = history.variants.get(name, 0) if history.variants else 0
+        suffix = f"+{view}.{variant}" if view or variant else ""
+        keys.append(batch_key(root, epoch + extra_epochs, repeat, shard + suffix, batch))
+    for_torch, for_random, for_numpy = keys
+    return task._replace(key=for_torch, other_keys=None if len(set(keys)) == 1 else (for_random, for_numpy))
 
 
 def batch_seed_input(task: BatchTask) -> bytes:
@@ -92,14 +114,16 @@ def sample_seed_input(task: BatchTask, offset: int, row: Index) -> bytes:
 class Seeder:
     """Seeds the generators for one reader. With `torch_seeds` (SHARDFEED_SEEDS=pytorch), it sets only sample_seed().
 
-    With `finds_first_batch`, it also searches for the first batch that uses random numbers, which seed_warnings.py
+    With `finds_first_batch`, it also searches for the first batch that uses random numbers, which corrections.py
     compares between iterations. A generator was used if its state has changed since it was seeded, so the search must
     look at the states before each new seeding.
     """
 
-    def __init__(self, torch_seeds: bool, finds_first_batch: bool) -> None:
+    def __init__(self, torch_seeds: bool, finds_first_batch: bool, in_main_process: bool) -> None:
         self._torch_seeds = torch_seeds
         self._finds_first_batch = finds_first_batch
+        self._in_main_process = in_main_process
+        self._task: BatchTask  # set by begin_batch
         self._last_number: int | None = None  # the number of the last batch, or None before the first
         self.finder: FirstBatchFinder | None = None  # set only during the search
 
@@ -109,15 +133,16 @@ class Seeder:
         self._last_number = None
 
     def begin_batch(self, task: BatchTask) -> None:
-        """Decide whether to check this batch for RNG use, on which the seeding warnings are based.
+        """Decide whether to check this batch for RNG use, on which corrections to the seeds are based.
 
-        Only the reader whose first task is batch 0 checks, and it stops once the finder is done or a new iteration
-        begins.
+        Only the main process or the worker whose first task is batch 0 checks, and it stops once the finder is done or
+        a new iteration begins.
         """
+        self._task = task
         if self._last_number is None:
-            should_search = self._finds_first_batch and task.number == 0
+            should_search = self._finds_first_batch and (task.number == 0 or self._in_main_process)
             if should_search and owns_generators():  # only the main thread seeds the generators
-                self.finder = FirstBatchFinder()
+                self.finder = FirstBatchFinder(is_from_start=task.number == 0)
         elif self.finder is not None:
             is_new_iteration = task.number <= self._last_number  # batch numbers restart in each iteration
             is_search_over = self.finder.is_done or is_new_iteration
@@ -135,14 +160,25 @@ class Seeder:
             return
         if self.finder is not None:
             self.finder.detect_used_generators()
-        seed_from(text, TORCH_MASK)
+        if self._task.other_keys is None or not owns_generators():
+            seed_from(text, TORCH_MASK)
+        else:
+            _seed_separately(text, self._task.key, *self._task.other_keys)
         if augmenters.is_albumentations_imported():
             augmenters.seed(sample_seed())
         if self.finder is not None:
             self.finder.save_seeded_states()
 
-    def end_batch(self, task: BatchTask, batch: Collated) -> FirstBatch | None:
-        """Return a summary of `batch` if it is the first one found to use random numbers, or else None."""
-        if self.finder is None:
-            return None
-        return self.finder.end_batch(task.checksum, batch_seed_input(task), batch)
+    def end_batch(self) -> FirstBatch | None:
+        """Return a summary of the batch if it is the first one found to use random numbers, or else None."""
+        return None if self.finder is None else self.finder.end_batch()
+
+
+def _seed_separately(text: bytes, key: str, random_key: str, numpy_key: str) -> None:
+    """Seed torch from `text`, which starts with `key`. For random and numpy, substitute their own keys."""
+    rest = text[len(key) :]
+    for_random, _, _, _ = derive_seeds(random_key.encode() + rest)
+    _, _, for_numpy, _ = derive_seeds(numpy_key.encode() + rest)
+    seed_from(text, TORCH_MASK)
+    random.seed(for_random)
+    numpy.random.seed(for_numpy)

@@ -14,11 +14,15 @@ iterations. After resuming, a generator counts as unrestored in two cases:
 
 The loader then shuffles with a copy of the saved generator, and leaves the program's generator unchanged.
 
+Case 1 no longer applies once any loader has seen the generator in its saved state. The program has then restored it,
+and seeds it again on purpose, as an evaluation with fixed noise does.
+
 The global generators are named "random", "numpy" and "torch". States is a named tuple with one field for each.
 """
 
 from __future__ import annotations
 
+import weakref
 from collections.abc import Iterator
 from contextlib import contextmanager
 
@@ -30,6 +34,8 @@ from ..state.record import Record
 
 # The number of origins kept per generator. A program may start a few iterations before it loads a state.
 _MAX_ORIGINS = 4
+
+_resumed: weakref.WeakSet[Shuffling] = weakref.WeakSet()  # the instances that have loaded a state
 
 
 class Shuffling:
@@ -44,6 +50,7 @@ class Shuffling:
         self._before_iterator: dict[int, int] = {}
         self._at_begin: dict[str, int] = {}  # the checksums that begin() has left for record_rng_advance()
         self._iterators = 0
+        self._awaited: dict[str, int] = {}  # the checksums of the saved states that no loader has seen yet
         # For case 2: torch's seed at load_state_dict, or None if that case does not apply.
         self._unrestored_torch_seed: int | None = None
 
@@ -56,6 +63,8 @@ class Shuffling:
         assert saved.now is not None and saved.now.states.torch is not None
         self.origins = saved.origins
         self._loaded_states = saved.now.states
+        self._awaited = checksums(saved.now.states)
+        _resumed.add(self)
 
         # Find the saved seed by loading the saved state into a temporary generator.
         saved_generator = torch.Generator()
@@ -96,10 +105,12 @@ class Shuffling:
             return []
         current = checksums(get_states())
         loaded = checksums(self._loaded_states)
+        for each in _resumed:
+            each._awaited = {name: saved for name, saved in each._awaited.items() if saved != current[name]}
         unrestored = []
         for name, origins in self.origins.items():
             is_at_origin = current[name] in origins or self._before_iterator.get(current[name]) in origins
-            if is_at_origin and current[name] != loaded[name]:  # case 1
+            if is_at_origin and name in self._awaited and current[name] != loaded[name]:  # case 1
                 unrestored.append(name)
         if torch.initial_seed() == self._unrestored_torch_seed:  # case 2
             unrestored.append("torch")

@@ -24,6 +24,7 @@ from typing import Any, NamedTuple
 from ..._random.states import States
 from . import typed_json
 from .sampler_stack import Snapshot
+from .seed_history import PastIteration, SeedHistory, SeedKey
 
 _VERSION = 1
 
@@ -145,6 +146,7 @@ class Record:
     # The three numbers from which batch_seeds.py derives the batches' seeds: a seed of torch, a number that identifies
     # the epoch, and a count of the immediately preceding iterations with that epoch.
     key: tuple[int, int, int] | None = None
+    seed_history: SeedHistory | None = None  # corrections to `key`; v0.12.0 and earlier did not store this
     share: Share | None = None  # how the sampler shards the rows; v0.4.0 and earlier did not store this
     in_order: bool = True  # whether the loader yields its batches in the sampler's order
     sampler_states: SamplerStates | None = None  # None if no sampler has a state_dict
@@ -206,7 +208,7 @@ class Record:
         return self.ended or self.given == self.length
 
 
-_CLASSES = Bookmark, Mark, Progress, Record, SamplerStates, Share, Snapshot, States
+_CLASSES = Bookmark, Mark, PastIteration, Progress, Record, SamplerStates, SeedHistory, SeedKey, Share, Snapshot, States
 
 
 def to_state(record: Record | None) -> dict[str, Any]:

@@ -125,16 +125,14 @@ def check_original_loader_tracks_rebuilt_loader(world):
         assert trainer.train_dataloader is not loader
         assert loader.state_dict() == trainer.train_dataloader.state_dict()
 
-    # The warning is expected, because validation uses the same rows and the same epoch as training.
-    with pytest.warns(UserWarning, match="two augmented views"):
-        fit(
-            world,
-            record_step,
-            loader,
-            validation=loader,
-            callbacks=[LambdaCallback(on_train_batch_end=compare_states)],
-            limit_val_batches=1,
-        )
+    fit(
+        world,
+        record_step,
+        loader,
+        validation=loader,
+        callbacks=[LambdaCallback(on_train_batch_end=compare_states)],
+        limit_val_batches=1,
+    )
     assert len({state["position"] for state in states}) == 12
     assert loader.stats()["batches"] >= 12
 
