@@ -37,7 +37,7 @@ func (c checkpoint) hasSteps() bool { return c.Cursor != sampler.Cursor{} }
 type directory struct {
 	name        string
 	unlock      func() error
-	marker      string     // the text that this run has written to the marker file; see owner.go
+	owner       atomicdir.Owner
 	files       []*os.File // the open file of each rank of this run
 	buffer      stepBuffer // the steps that are not appended yet
 	written     checkpoint // the state after the last step that was appended completely

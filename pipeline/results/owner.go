@@ -1,7 +1,6 @@
 package results
 
 import (
-	"crypto/rand"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -12,12 +11,9 @@ import (
 	"github.com/shardfeed/shardfeed/internal/files/resultdir"
 )
 
-// This file keeps two jobs apart where the directory's lock cannot, because locks are local to each machine, as with
-// sshfs, or NFS with nolock.
-//
-// The run that last wrote the marker file owns the directory. Every run reads the marker before each change, and
-// stops if it is no longer the owner. A run can still stall between that check and its append. The files are opened
-// for appending, so the new owner then finds a file that is too long, and does not commit.
+// This file keeps two jobs apart where the directory's lock cannot: see atomicdir.Owner. A run can still stall between
+// its check of the marker file and its append. The files are opened for appending, so the new owner then finds a file
+// that is too long, and does not commit.
 //
 // A new run writes the marker and then reads the checkpoint, while a finishing run writes the checkpoint and then
 // reads the marker. So at least one of them notices the other, and a finished job is never truncated.
@@ -33,9 +29,8 @@ func (d *directory) takeOwnership() error {
 
 // writeMarker records this run as the owner. It fails if the previous owner has committed results in the meantime.
 func (d *directory) writeMarker() error {
-	// The length is constant, because a network file system may cache it.
-	d.marker = "Run " + rand.Text() + " has not finished writing the results in this directory.\n"
-	if err := atomicdir.WriteFile(d.path(resultdir.Marker), []byte(d.marker), atomicdir.FileOptions{}); err != nil {
+	d.owner = atomicdir.NewOwner(d.path(resultdir.Marker), "has not finished writing the results in this directory")
+	if err := d.owner.TakeOver(); err != nil {
 		return err
 	}
 	return d.checkNoNewCommit()
@@ -54,14 +49,11 @@ func (d *directory) checkNoNewCommit() error {
 
 // checkOwner returns an error unless this run still owns the directory.
 func (d *directory) checkOwner() error {
-	marker, err := disk.ReadFile(d.path(resultdir.Marker))
-	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return err
-	}
-	if string(marker) != d.marker {
+	err := d.owner.Check()
+	if errors.Is(err, atomicdir.ErrMarkerReplaced) || errors.Is(err, atomicdir.ErrMarkerRemoved) {
 		return d.otherJobError("the file " + resultdir.Marker + " was replaced or removed")
 	}
-	return nil
+	return err
 }
 
 // releaseOwnership removes the marker file, which tells readers that the job is finished.

@@ -16,6 +16,10 @@
 // The first Save locks the directory until the process ends. A run that calls
 // [Claim] first also keeps out other runs of its process, and releases the lock
 // when it ends. Save doesn't touch other files in the directory.
+//
+// On some network file systems, other machines cannot see the lock. The run that
+// locks the directory last then takes it over, and Save fails in the earlier run.
+// Call Claim or [Lock] before Load, so that a run takes over when it starts.
 package checkpoint
 
 import (

@@ -92,7 +92,7 @@ func listDir(t *testing.T, dir string) []string {
 	}
 	var all []string
 	for _, e := range entries {
-		if e.Name() != ".lock" {
+		if e.Name() != ".lock" && e.Name() != ownerFileName {
 			all = append(all, e.Name())
 		}
 	}
@@ -463,7 +463,7 @@ func readAllFiles(t *testing.T, dir string) map[string]string {
 	t.Helper()
 	all := map[string]string{}
 	err := fs.WalkDir(os.DirFS(dir), ".", func(name string, d fs.DirEntry, err error) error {
-		if err == nil && d.Type().IsRegular() && name != ".lock" {
+		if err == nil && d.Type().IsRegular() && name != ".lock" && name != ownerFileName {
 			text, rerr := os.ReadFile(filepath.Join(dir, name))
 			all[name], err = string(text), rerr
 		}
@@ -663,7 +663,7 @@ func TestSaveIsAtomic(t *testing.T) {
 				if !killed && !errors.Is(err, ErrCleanup) {
 					checkNoTempFiles(t, name, dir)
 				}
-				if err := (saver{skipSync}).save(dir, c.save, c.keep); err != nil {
+				if err := (saver{hook: skipSync}).save(dir, c.save, c.keep); err != nil {
 					t.Fatalf("%s: the next Save: %v", name, err)
 				}
 				final := c.best[len(c.best)-1]

@@ -95,7 +95,7 @@ func TestLocked(t *testing.T) {
 	}
 }
 
-// Lock creates the directory if necessary, and leaves nothing in it except the lock file.
+// Lock creates the directory if necessary, and leaves nothing in it except the lock and the marker file.
 func TestLockCreatesDirectory(t *testing.T) {
 	dir := filepath.Join(tempDir(t), "new", "dir")
 	if err := Lock(dir); err != nil {

@@ -13,6 +13,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"sync"
 	"syscall"
 
 	"github.com/shardfeed/shardfeed/internal/base/fault"
@@ -50,6 +51,9 @@ func Lock(dir string) error {
 		if err := atomicdir.CheckInside(dir, filesPerCheckpoint); err != nil {
 			return fmt.Errorf("checkpoint: cannot save checkpoints: %w", err)
 		}
+		if _, err := own(dir); err != nil {
+			return fmt.Errorf("checkpoint: %w", err)
+		}
 	}
 	if err != nil {
 		return fmt.Errorf("checkpoint: %w", err)
@@ -67,15 +71,24 @@ func Claim(dir string) (release func() error, err error) {
 	if err := createDir(dir); err != nil {
 		return nil, fmt.Errorf("checkpoint: %w", err)
 	}
-	release, err = atomicdir.Reserve(dir)
+	unlock, err := atomicdir.Reserve(dir)
 	if err != nil {
 		return nil, fmt.Errorf("checkpoint: %w", err)
 	}
+	wasOwner, err := disown(dir) // a new run takes the directory over, even if this process has lost it
+	if err != nil {
+		return nil, errors.Join(fmt.Errorf("checkpoint: %w", err), unlock())
+	}
 	err = Lock(dir)
 	if err != nil && !errors.Is(err, errors.ErrUnsupported) {
-		return nil, errors.Join(err, release())
+		return nil, errors.Join(err, unlock())
 	}
-	return release, err
+	return sync.OnceValue(func() (err error) {
+		if !wasOwner {
+			_, err = disown(dir)
+		}
+		return errors.Join(err, unlock())
+	}), err
 }
 
 func lock(dir string) error {
@@ -102,7 +115,8 @@ func explainUnwritable(dir string, err error) error {
 
 // Unlock releases the lock of dir.
 func Unlock(dir string) error {
-	if err := atomicdir.Unlock(dir); err != nil {
+	_, err := disown(dir)
+	if err := errors.Join(err, atomicdir.Unlock(dir)); err != nil {
 		return fmt.Errorf("checkpoint: %w", err)
 	}
 	return nil
@@ -119,31 +133,34 @@ func Unlock(dir string) error {
 // other programs have added to a checkpoint stay in its directory.
 //
 // If Save fails, it leaves no partial checkpoint, and Load finds the previous
-// checkpoint or this one.
+// checkpoint or this one. Save fails if another run has taken dir over.
 func Save(dir string, c Checkpoint, keep int) error {
-	if err := lock(dir); err != nil && !errors.Is(err, errors.ErrUnsupported) {
+	s, err := newSaver(dir)
+	if err != nil {
 		return fmt.Errorf("checkpoint: failed to save step %d: %w", c.Step, err)
 	}
-	return saver{}.save(dir, c, keep)
+	return s.save(dir, c, keep)
 }
 
 // SetMetric adds a metric to a saved checkpoint. This lets a run save before it
 // evaluates, so that nothing is lost if the evaluation fails. SetMetric also updates
 // the file best and removes old checkpoints, as Save does.
 func SetMetric(dir string, step int, metric float64, keep int) error {
-	if err := lock(dir); err != nil && !errors.Is(err, errors.ErrUnsupported) {
+	s, err := newSaver(dir)
+	if err != nil {
 		return fmt.Errorf("checkpoint: failed to save the metric for step %d: %w", step, err)
 	}
-	return saver{}.setMetric(dir, step, metric, keep)
+	return s.setMetric(dir, step, metric, keep)
 }
 
 // Amend is like SetMetric, but replaces the Metric, MetricName and Notes of the
 // saved checkpoint c.Step. Its tensors and state stay as they are.
 func Amend(dir string, c Checkpoint, keep int) error {
-	if err := lock(dir); err != nil && !errors.Is(err, errors.ErrUnsupported) {
+	s, err := newSaver(dir)
+	if err != nil {
 		return fmt.Errorf("checkpoint: failed to save the metric for step %d: %w", c.Step, err)
 	}
-	return saver{}.amend(dir, c.Step, keep, func(file *stateFile) {
+	return s.amend(dir, c.Step, keep, func(file *stateFile) {
 		file.Metric = c.Metric
 		file.MetricName = c.MetricName
 		file.Notes = c.Notes
@@ -152,10 +169,29 @@ func Amend(dir string, c Checkpoint, keep int) error {
 
 // saver performs the file operations for Save, with a hook that lets tests inject faults.
 type saver struct {
-	hook func(op, path string, f func() error) error // if not nil, wraps each file operation f
+	hook  func(op, path string, f func() error) error // if not nil, wraps each file operation f
+	owner *ownership                                  // if not nil, is checked before each change
+}
+
+// newSaver locks dir and takes it over, unless this process has done so already.
+func newSaver(dir string) (saver, error) {
+	if err := lock(dir); err != nil && !errors.Is(err, errors.ErrUnsupported) {
+		return saver{}, err
+	}
+	owner, err := own(dir)
+	if err != nil {
+		return saver{}, err
+	}
+	return saver{owner: owner}, owner.beforeChange()
 }
 
 func (s saver) do(op, path string, f func() error) error {
+	// A job can stall at any point of a save. Writing to an open file is harmless, since a successor creates its own.
+	if changesNames := op != "write" && op != "sync"; changesNames && s.owner != nil {
+		if err := s.owner.beforeChange(); err != nil {
+			return err
+		}
+	}
 	if s.hook != nil {
 		return s.hook(op, path, f)
 	}
@@ -174,8 +210,19 @@ func (s saver) save(dir string, c Checkpoint, keep int) error {
 	if err := s.publish(dir, c.Step, c.Tensors, state); err != nil {
 		return fmt.Errorf("checkpoint: failed to save step %d: %w", c.Step, explainUnwritable(dir, err))
 	}
-	if err := s.prune(dir, keep, c.Step); err != nil {
-		return fmt.Errorf("checkpoint: step %d was saved, but old files may remain: %w: %w", c.Step, ErrCleanup, err)
+	if s.owner != nil {
+		s.owner.steps.Store(c.Step, true)
+	}
+	return cleanupError(fmt.Sprintf("step %d", c.Step), s.prune(dir, keep, c.Step))
+}
+
+// cleanupError wraps err, the result of prune, in ErrCleanup if the run can continue. saved names what was saved.
+func cleanupError(saved string, err error) error {
+	if takenOver, ok := errors.AsType[*takenOverError](err); ok {
+		return fmt.Errorf("checkpoint: %w", takenOver)
+	}
+	if err != nil {
+		return fmt.Errorf("checkpoint: %s was saved, but old files may remain: %w: %w", saved, ErrCleanup, err)
 	}
 	return nil
 }
@@ -195,10 +242,7 @@ func (s saver) amend(dir string, step, keep int, change func(*stateFile)) error 
 	if err != nil {
 		return fmt.Errorf("checkpoint: failed to save the metric for step %d: %w", step, err)
 	}
-	if err := s.prune(dir, keep, step); err != nil {
-		return fmt.Errorf("checkpoint: the metric for step %d was saved, but old files may remain: %w: %w", step, ErrCleanup, err)
-	}
-	return nil
+	return cleanupError(fmt.Sprintf("the metric for step %d", step), s.prune(dir, keep, step))
 }
 
 // replaceState atomically replaces the state.json of the checkpoint at path, using a temporary file in dir.
@@ -247,7 +291,7 @@ func (s saver) publish(dir string, step int, tensors []trainer.Tensor, state []b
 	}
 	cleanupErr := s.removeLeftovers(dir) // this error is reported only if publish also fails
 	defer func() {
-		if err != nil {
+		if _, isTakenOver := errors.AsType[*takenOverError](err); err != nil && !isTakenOver {
 			err = errors.Join(err, cleanupErr, s.removeLeftovers(dir))
 		}
 	}()
@@ -449,7 +493,7 @@ func (s saver) prune(dir string, keep, savedStep int) error {
 		return err
 	}
 	if keep > 0 {
-		others := slices.DeleteFunc(slices.Clone(all), func(c stateFile) bool { return c.Step == savedStep })
+		others := slices.DeleteFunc(slices.Clone(all), func(c stateFile) bool { return c.Step == savedStep || !s.mayRemove(c.Step) })
 		for _, c := range others[:max(0, len(others)-(keep-1))] {
 			if c.Step == best || c.Step == bestStepByMetric(all, c.MetricName) {
 				continue
@@ -461,6 +505,15 @@ func (s saver) prune(dir string, keep, savedStep int) error {
 		}
 	}
 	return errors.Join(listErr, s.removeLeftovers(dir))
+}
+
+// mayRemove reports whether this run has saved the checkpoint for step, or has found it at its start.
+func (s saver) mayRemove(step int) bool {
+	if s.owner == nil {
+		return true
+	}
+	_, ok := s.owner.steps.Load(step)
+	return ok
 }
 
 // updateBest updates dir's "best" file from the results of listValid, and returns the step that it then names. A

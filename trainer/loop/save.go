@@ -46,8 +46,8 @@ func (t *training) lockCheckpointDir() error {
 	}
 	release, err := checkpoint.Claim(t.Checkpoint)
 	if errors.Is(err, errors.ErrUnsupported) {
-		t.Log.Warn("the checkpoint directory does not support locking, so concurrent runs could overwrite "+
-			"each other's checkpoints; use a separate directory for each run", "error", err)
+		t.Log.Warn("the checkpoint directory does not support locking, so a second run in it "+
+			"would stop this one; use a separate directory for each run", "error", err)
 	} else if err != nil {
 		return err
 	}

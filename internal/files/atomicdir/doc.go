@@ -14,5 +14,6 @@
 // shard readers reject the half-moved directory.
 //
 // [Lock] uses the same kind of lock file to keep other processes out of a permanent directory, such as a checkpoint
-// directory. That lock is process-wide, so [Reserve] provides exclusion within a process.
+// directory. That lock is process-wide, so [Reserve] provides exclusion within a process. Where locks are local to
+// each machine, an [Owner] stops a run that another one has replaced.
 package atomicdir
