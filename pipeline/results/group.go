@@ -86,11 +86,11 @@ func shareError(ctx context.Context, group Group, err error) error {
 // process the same rows. totalSteps is the maximum step count over all ranks.
 func checkRanksAgree(ctx context.Context, group Group, data *pipeline.Pipeline, in *inputFingerprint) (totalSteps int, err error) {
 	type settings struct {
-		Listing, Contents, Fingerprint string
-		Cursor                         sampler.Cursor // contains the order, the seed and the global batch size
-		Steps                          int
+		Listing, Contents, Fingerprint, Options string
+		Cursor                                  sampler.Cursor // contains the order, the seed and the global batch size
+		Steps                                   int
 	}
-	all, err := exchange(ctx, group, settings{in.Listing, in.Contents, in.Fingerprint, data.Cursor(batch.Step{}), data.Steps()}, nil)
+	all, err := exchange(ctx, group, settings{in.Listing, in.Contents, in.Fingerprint, in.Options, data.Cursor(batch.Step{}), data.Steps()}, nil)
 	if err != nil {
 		return 0, err
 	}
@@ -103,6 +103,8 @@ func checkRanksAgree(ctx context.Context, group Group, data *pipeline.Pipeline, 
 			difference = "input files, whose names and sizes match, but whose contents do not"
 		case other.Fingerprint != first.Fingerprint:
 			difference = "values of results.Config.Fingerprint or pipeline.Config.Select"
+		case other.Options != first.Options:
+			difference = "reading options"
 		case other.Cursor != first.Cursor:
 			difference = fmt.Sprintf("sampler settings (%+v and %+v)", first.Cursor, other.Cursor)
 		}

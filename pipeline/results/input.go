@@ -30,6 +30,8 @@ type inputFingerprint struct {
 	// Contents covers the bytes of the local files, and lets a job resume with a copy of them. It is empty if the
 	// files are too large, or if one is unreadable.
 	Contents string `json:"contents,omitempty"`
+	// Options covers the reading options. Releases before v0.13.0 don't store it.
+	Options string `json:"options,omitempty"`
 
 	files  []shards.OriginFile
 	tables []*shards.Table
@@ -42,7 +44,7 @@ func newInputFingerprint(ctx context.Context, data *pipeline.Pipeline, fingerpri
 	for _, table := range in.tables {
 		in.files = append(in.files, table.Origin().Files...)
 	}
-	in.Listing = filesum.HashListing(in.files)
+	in.Listing, in.Options = filesum.HashListing(in.files), hashReadingOptions(data)
 	if data.Config().Rank == 0 {
 		if in.Stamp, err = (shards.Origin{Files: in.files}).Stamp(); err != nil {
 			return nil, err
@@ -135,6 +137,8 @@ func (in *inputFingerprint) describeChange(saved inputFingerprint) string {
 		return "a file was added, removed, renamed or modified"
 	case in.Fingerprint != saved.Fingerprint:
 		return "the model or other settings differ (results.Config.Fingerprint or pipeline.Config.Select)"
+	case saved.Options != "" && in.Options != saved.Options:
+		return "the reading options differ (shards.Options such as MaxLength, or pipeline.Config.Images)"
 	case contentsDiffer(in.Contents, saved.Contents):
 		return "a file was modified"
 	case !hasContents && in.Stamp != saved.Stamp:

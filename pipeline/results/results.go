@@ -26,8 +26,8 @@ import (
 type Config struct {
 	// Group connects the ranks of the job. nil means that this process is the only rank.
 	Group Group
-	// Fingerprint identifies what the results depend on besides the pipeline's files, such as the model, or the
-	// version of the data of pipeline.Own. A job does not resume with a different Fingerprint.
+	// Fingerprint identifies what the results depend on besides the pipeline's files and reading options, such as the
+	// model, or the version of the data of pipeline.Own. A job does not resume with a different Fingerprint.
 	Fingerprint string
 	// Interval is the least time between two commits, which sync the results to disk. After a kill, the steps since
 	// the last commit run again. 0 means one second.
