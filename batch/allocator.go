@@ -11,7 +11,8 @@ type Allocator interface {
 }
 
 // Heap allocates slabs on the Go heap. It reuses them, because clearing a new
-// slab takes longer than filling it.
+// slab takes longer than filling it. In a program built with -race, it
+// overwrites each released slab, so that tests notice values that were kept too long.
 var Heap Allocator = heap{}
 
 type heap struct{}
@@ -30,7 +31,10 @@ func (heap) Get(n int) ([]byte, error) {
 	return memory[start:end:end], nil
 }
 
-func (heap) Put(slab []byte) { freeSlabs.Put(&slab) }
+func (heap) Put(slab []byte) {
+	overwriteReleased(slab)
+	freeSlabs.Put(&slab)
+}
 
 // Unlimited reports whether the batch's allocator has no memory limit of its own, in which case a
 // loader may prefetch more batches. This is true for [Heap].

@@ -1,0 +1,6 @@
+//go:build !race
+
+package batch
+
+// overwriteReleased does nothing without the race detector.
+func overwriteReleased([]byte) {}
