@@ -11,8 +11,8 @@ import (
 // Pipelines and trainer/loop call it on the batches that user code returns.
 //
 // User code may have dropped, repeated or reordered the step's samples, so Place works out which of
-// b's rows are padding (see Step.Padded). It returns false if it cannot mark the padding, which then
-// counts as real data. This happens in two cases:
+// b's rows are padding (see Step.Padded). It returns false if it cannot mark the padding, which would
+// then count as real data. This happens in two cases:
 //
 //   - The padding rows are no longer at the end of the batch.
 //   - [FromStructs] created b without sample indices, and b has a different number of rows than the

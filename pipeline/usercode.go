@@ -48,7 +48,9 @@ func (c *Config) applyTransform(ctx context.Context, in *batch.Batch) (*batch.Ba
 // restoreMetadata restores the position and per-row metadata of b after Config.Transform has modified the batch in
 // place. step and metadata are the values from before the transform.
 func (c *Config) restoreMetadata(b *batch.Batch, step batch.Step, metadata rowMetadata) (*batch.Batch, error) {
-	c.setStep(b, step, "Config.Transform")
+	if err := c.setStep(b, step, "Config.Transform"); err != nil {
+		return nil, err
+	}
 	rowsMoved := !slices.Equal(b.Samples, step.Samples)
 	if rowsMoved && reflect.DeepEqual(cloneMetadata(b), metadata) { // Transform has moved rows, but not their metadata
 		b.Sources, b.Origins, b.Nulls = nil, nil, nil // inheritMetadata fills only nil fields
@@ -91,22 +93,25 @@ func (c Config) adoptBatch(b *batch.Batch, step batch.Step, funcName string) (*b
 		b.Release()
 		return nil, err
 	}
-	c.setStep(b, step, funcName)
+	if err := c.setStep(b, step, funcName); err != nil {
+		b.Release()
+		return nil, err
+	}
 	return b, nil
 }
 
-// setStep sets b's epoch, index and padding from step. If the padding rows cannot be identified, it logs a warning
-// that names funcName, the user function that returned b.
-func (c Config) setStep(b *batch.Batch, step batch.Step, funcName string) {
-	paddingLocated := b.Place(step)
-	switch {
-	case paddingLocated:
-		return
-	case b.Traits.Unnumbered:
-		c.Warn(fmt.Sprintf("%s changed the number of rows without providing their sample indices, "+
-			"so padding may be treated as data; pass batch.FromStructs a Step with matching Samples", funcName))
-	default:
-		c.Warn(fmt.Sprintf("%s moved padding rows away from the end of the batch, so they are treated as data; "+
-			"keep the padding rows (see Step.Padded) at the end, or drop them", funcName))
+// setStep sets b's epoch, index and padding from step. It returns an error if padding rows would count as data, and logs
+// a warning if they might. Both name funcName, the user function that returned b.
+func (c Config) setStep(b *batch.Batch, step batch.Step, funcName string) error {
+	if b.Place(step) {
+		return nil
 	}
+	if !b.Traits.Unnumbered {
+		return fmt.Errorf("pipeline: %s moved padding rows away from the end of the batch, so they would be treated as data; "+
+			"keep the padding rows (see Step.Padded) at the end, or drop them", funcName)
+	}
+	// The function may have dropped the padding.
+	c.Warn(fmt.Sprintf("%s changed the number of rows without providing their sample indices, "+
+		"so padding may be treated as data; pass batch.FromStructs a Step with matching Samples", funcName))
+	return nil
 }

@@ -261,26 +261,34 @@ func TestNullsStayAlignedWhenRowsAreReordered(t *testing.T) {
 	}
 }
 
-// If a transform moves a padding row away from the end of the batch, the pipeline warns and treats it as a real
-// sample. Stats doesn't count the rows that the transform drops.
-func TestTransformThatMovesPaddingRowsWarns(t *testing.T) {
-	var said []string
-	cfg := pipeline.Config{BatchSize: 3, Order: "sequential", Rank: 1, World: 2}
-	cfg.Warn = func(message string) { said = append(said, message) }
-	cfg.Transform = func(ctx context.Context, b *batch.Batch) (*batch.Batch, error) {
-		samples := slices.DeleteFunc(slices.Clone(b.Samples), func(sample int) bool { return sample == 3 })
-		slices.Reverse(samples)
-		return numbers(0).Read(ctx, batch.Step{Samples: samples})
-	}
-	p, got := newPipeline(t, numbers(9), cfg), ""
-	for b, err := range p.Epoch(t.Context(), 0, 0) {
-		if err != nil {
-			t.Fatal(err)
+// A transform that moves a padding row away from the end fails that batch, unless it drops the padding as the error
+// advises. Stats doesn't count the rows that the transform drops.
+func TestTransformThatMovesPaddingRowsFails(t *testing.T) {
+	for dropsPadding, want := range map[bool]string{
+		false: "[5 1] 0; pipeline: Config.Transform moved padding rows",
+		true:  "[5 1] 0; [7] 0; 3 samples",
+	} {
+		cfg := pipeline.Config{BatchSize: 3, Order: "sequential", Rank: 1, World: 2}
+		cfg.Transform = func(ctx context.Context, b *batch.Batch) (*batch.Batch, error) {
+			samples := slices.Clone(b.Samples)
+			if dropsPadding {
+				samples = samples[:b.Rows()]
+			}
+			samples = slices.DeleteFunc(samples, func(sample int) bool { return sample == 3 })
+			slices.Reverse(samples)
+			return numbers(0).Read(ctx, batch.Step{Samples: samples})
 		}
-		got += fmt.Sprint(b.Samples, b.Padded, "; ")
-	}
-	if got != "[5 1] 0; [0 7] 0; " || p.Stats().Samples != 4 || len(said) != 1 || !strings.Contains(said[0], "padding") {
-		t.Errorf("got batches %q, %d samples and warnings %q; want unpadded [5 1] and [0 7], 4 and a padding warning", got, p.Stats().Samples, said)
+		p, got := newPipeline(t, numbers(9), cfg), ""
+		for b, err := range p.Epoch(t.Context(), 0, 0) {
+			if err != nil {
+				got += err.Error()[max(0, strings.Index(err.Error(), "pipeline: Config.Transform")):]
+				break
+			}
+			got += fmt.Sprint(b.Samples, b.Padded, "; ")
+		}
+		if got += fmt.Sprint(p.Stats().Samples, " samples"); !strings.HasPrefix(got, want) {
+			t.Errorf("got %q, want %q", got, want)
+		}
 	}
 }
 
