@@ -70,7 +70,6 @@ var rewordings = []string{
 	"set Config.AutoWorkers", "increase Config.Workers",
 	" and, for a database, by SetMaxOpenConns", "",
 	" If the data source cannot handle that many concurrent reads, set Options.MaxWorkers.", "",
-	"to resume with these changes, set Config.AllowChanges", "restore the original data, or start a new run",
 	"set Config.CPU instead of Config.GPU", "use --device cpu",
 	"(enable DropLast and set Tail to sampler.Drop)", "with --drop-last",
 }

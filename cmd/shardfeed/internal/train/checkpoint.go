@@ -29,7 +29,7 @@ func (o *options) findStart(train *imagePipeline) (loop.Start, error) {
 // dataVersionOption is the checkpoint key for the data version, which determines how a run reads its dataset. A
 // resumed run keeps its original version, so that it continues with the same rows and pixels.
 //
-// Version 1 checkpoints lack this key. Version 1 ignores EXIF orientation, the class names of the test data, and the
+// Version 1 checkpoints lack this key. Version 1 ignores EXIF orientation, unknown classes in the test data, and the
 // val, valid and dev directories. After holding out test rows, it treats the remaining rows as a single shard. Next
 // to a train directory, versions 1 and 2 look for test data only in legacyTestDirs.
 const dataVersionOption = "data-version"
@@ -67,8 +67,9 @@ func readDataVersion(dir string) (int, error) {
 func (o *options) savedOptions() map[string]string {
 	options := maps.Clone(o.flagValues)
 	options["data"] = redact.Path(o.data)
-	delete(options, "bind-cpus") // it does not affect the results
-	if !o.dropLast {             // the key is stored only by runs that use the flag
+	delete(options, "bind-cpus")     // it does not affect the results
+	delete(options, "allow-changes") // it applies only to one resume
+	if !o.dropLast {                 // the key is stored only by runs that use the flag
 		delete(options, "drop-last")
 	}
 	if o.dataVersion > 1 {

@@ -46,6 +46,7 @@ type options struct {
 	checkpointEvery int
 	keep            int
 	resume          bool
+	allowChanges    bool
 
 	json         bool
 	samplesLog   string
@@ -118,6 +119,7 @@ func (o *options) addCheckpointFlags(f *pflag.FlagSet) {
 		"the end of each epoch)")
 	f.IntVar(&o.keep, "keep", 2, "number of checkpoints to keep, besides the one with the best test accuracy (0 means all)")
 	f.BoolVar(&o.resume, "resume", false, "resume from the latest checkpoint in --checkpoint, if there is one")
+	f.BoolVar(&o.allowChanges, "allow-changes", false, "resume even if the files of the training data have changed")
 }
 
 func (o *options) addOutputFlags(f *pflag.FlagSet) {

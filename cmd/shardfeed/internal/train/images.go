@@ -44,7 +44,7 @@ func (o *options) openData(ctx context.Context, rank, world int, alloc batch.All
 	testCfg.BatchSize = testBatchSize
 	testCfg.Tail = sampler.Uneven
 	cfg.GlobalBatch, cfg.Seed = o.globalBatch, o.seed
-	cfg.DropLast = o.dropLast
+	cfg.DropLast, cfg.AllowChanges = o.dropLast, o.allowChanges
 	cfg.Order = o.order
 	if o.lanes > 0 {
 		cfg.Order = fmt.Sprintf("%s:%d", o.order, o.lanes)
@@ -72,7 +72,8 @@ func (o *options) openData(ctx context.Context, rank, world int, alloc batch.All
 		return nil, nil, errors.Join(err, train.Close())
 	}
 	// Each dataset numbers its classes independently, and the test set may lack some classes.
-	if train.classes != nil && !slices.Equal(train.classes, test.classes) && o.dataVersion > 1 {
+	hasUnknownClass := slices.ContainsFunc(test.classes, func(name string) bool { return !slices.Contains(train.classes, name) })
+	if train.classes != nil && !slices.Equal(train.classes, test.classes) && !hasUnknownClass {
 		for _, name := range test.classes {
 			test.labelMap = append(test.labelMap, slices.Index(train.classes, name))
 		}
@@ -110,6 +111,9 @@ func (o *options) openImages(ctx context.Context, set imageSet, cfg pipeline.Con
 	i.Pipeline, err = pipeline.Open(ctx, set.path, cfg)
 	return i, err
 }
+
+// Classes hides the pipeline's class names from loop.Run, because Read renumbers the test labels itself.
+func (i *imagePipeline) Classes() map[string][]string { return nil }
 
 // Read reads a batch and maps its labels to the training set's class indices. Errors about unreadable images suggest
 // a flag that may fix the problem.
