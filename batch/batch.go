@@ -87,6 +87,9 @@ func (b *Batch) Column(name string) Column {
 	if b.Slab == nil && b.Addr != 0 {
 		panic(fmt.Sprintf("batch: column %q is in device memory, which the host cannot access", name))
 	}
+	if b.Traits.OnColumnRead != nil {
+		b.Traits.OnColumnRead(name)
+	}
 	return b.Layout.Column(b.Slab, name)
 }
 

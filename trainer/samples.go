@@ -2,6 +2,7 @@ package trainer
 
 import (
 	"encoding/binary"
+	"fmt"
 	"hash/crc32"
 	"reflect"
 
@@ -12,9 +13,10 @@ import (
 // nothing from having multiple ranks. To detect this, the reports of the first updates include checksums of the
 // batches seen so far.
 //
-// Equal sample indices prove nothing, because each rank may read different files. Requiring equal batches would be
-// too strict, because each rank may apply different augmentations. So ranks are considered to have the same samples
-// if the indices and at least one column match. If the columns are not in host memory, only the indices are compared.
+// Equal sample indices prove nothing, because each rank may read different files. It is an error only if all columns
+// match too. If just some of them match, the ranks may apply different augmentations to the same samples, or have
+// different samples with a constant column, so that gets a warning. So do equal indices if the columns are not in host
+// memory.
 
 // minSamplesToCompare is the number of samples per rank needed to conclude that the ranks train on the same data,
 // rather than matching by chance. It is also the maximum number of updates for which samples are checksummed.
@@ -25,6 +27,7 @@ type sampleChecksums struct {
 	Rows    uint32
 	Numbers uint32
 	Columns [8]uint32 // checksums of the first 8 columns; 0 for absent columns
+	Data    uint32    // checksum of all columns; 0 if none is in host memory
 }
 
 // shouldCompareSamples reports whether the ranks exchange sample checksums in the current update.
@@ -41,9 +44,13 @@ func (s *sampleChecksums) add(b any) {
 		s.Numbers = crc32.Update(s.Numbers, castagnoli, binary.LittleEndian.AppendUint64(nil, uint64(sample)))
 	}
 	if b, ok := b.(*batch.Batch); ok && b != nil && b.Slab != nil {
-		fields := b.Layout.Fields()
-		for i, field := range fields[:min(len(fields), len(s.Columns))] {
-			s.Columns[i] = crc32.Update(s.Columns[i], castagnoli, b.Column(field.Name).Data)
+		for i := range b.Layout.Fields() {
+			c := b.Layout.At(b.Slab, i)
+			if i < len(s.Columns) {
+				s.Columns[i] = crc32.Update(s.Columns[i], castagnoli, c.Data)
+			}
+			s.Data = crc32.Update(s.Data, castagnoli, c.Data)
+			s.Data = crc32.Update(s.Data, castagnoli, batch.Values("", c.Offsets).Data)
 		}
 	}
 }
@@ -79,19 +86,27 @@ func (s sampleChecksums) matches(other sampleChecksums) bool {
 	return s.Columns == other.Columns
 }
 
-// warnIfSameSamples logs a warning if the reports show that all ranks are training on the same samples. The check
-// runs once, as soon as enough samples have been seen.
-func (d *DDP[B]) warnIfSameSamples(reports []report) {
-	if !d.shouldCompareSamples() || reports[0].samples.Rows < minSamplesToCompare {
-		return
+// checkSamplesDiffer returns an error if the reports show that all ranks are training on identical batches, and logs a
+// warning if they may be. The check runs once, as soon as enough samples have been seen.
+func (d *DDP[B]) checkSamplesDiffer(reports []report) error {
+	first := reports[0].samples
+	if !d.shouldCompareSamples() || first.Rows < minSamplesToCompare {
+		return nil
 	}
 	d.comparedSamples = true
+	areIdentical := first.Data != 0
 	for _, r := range reports[1:] {
-		if !r.samples.matches(reports[0].samples) {
-			return
+		if !r.samples.matches(first) {
+			return nil
 		}
+		areIdentical = areIdentical && r.samples == first
+	}
+	if areIdentical {
+		return fmt.Errorf("trainer: all %d ranks are training on identical batches; "+
+			"split the dataset by setting Rank and World in the sampler or pipeline, or train on one rank", len(reports))
 	}
 	d.warn("all ranks are training on the same sample indices; "+
 		"if the ranks share a dataset, split it by setting Rank and World in the sampler or pipeline",
 		"ranks", len(reports))
+	return nil
 }

@@ -15,8 +15,8 @@ import (
 	"github.com/shardfeed/shardfeed/trainer/ranks/local"
 )
 
-// trainAndCaptureLog trains a model on each rank for one epoch of 48 samples, and returns the log output. Unless
-// sharded is true, all ranks read the same samples.
+// trainAndCaptureLog trains a model on each rank for one epoch of 48 samples, and returns the log output and any
+// error. Unless sharded is true, all ranks read the same samples.
 func trainAndCaptureLog[B any](t *testing.T, ranks, batchSize int, sharded bool, model func() trainer.Model[B], read func(rank int, s batch.Step) (B, error)) string {
 	t.Helper()
 	var logged bytes.Buffer
@@ -42,21 +42,21 @@ func trainAndCaptureLog[B any](t *testing.T, ranks, batchSize int, sharded bool,
 		return nil
 	}).Wait()
 	if err != nil {
-		t.Fatal(err)
+		logged.WriteString("error: " + err.Error())
 	}
 	return logged.String()
 }
 
-func TestWarnsWhenRanksReadSameSamples(t *testing.T) {
+func TestRanksThatReadSameSamples(t *testing.T) {
 	model := func() trainer.Model[*batch.Batch] { return &nn.Classifier{Net: nn.MLP(3, 4, 2)} }
 	for _, c := range []struct {
-		name                        string
-		ranks, size, warnings       int
-		sharded, augmented, ownData bool
+		name                               string
+		ranks, size, warnings              int
+		sharded, augmented, ownData, fails bool
 	}{
-		{name: "no World", ranks: 2, size: 8, warnings: 1},
-		{name: "single rows", ranks: 3, size: 1, warnings: 1},
-		{name: "one update", ranks: 2, size: 48, warnings: 1},
+		{name: "no World", ranks: 2, size: 8, fails: true},
+		{name: "single rows", ranks: 3, size: 1, fails: true},
+		{name: "one update", ranks: 2, size: 48, fails: true},
 		{name: "augmented", ranks: 2, size: 8, augmented: true, warnings: 1},
 		{name: "sharded", ranks: 3, size: 8, sharded: true},
 		{name: "own data", ranks: 2, size: 16, ownData: true},
@@ -83,6 +83,9 @@ func TestWarnsWhenRanksReadSameSamples(t *testing.T) {
 		if n := strings.Count(logged, "the same sample indices"); n != c.warnings {
 			t.Errorf("%s: %d warnings, want %d: %s", c.name, n, c.warnings, logged)
 		}
+		if strings.Contains(logged, "error: ") != c.fails || strings.Contains(logged, "identical batches") != c.fails {
+			t.Errorf("%s: want an error about identical batches: %t; got %s", c.name, c.fails, logged)
+		}
 	}
 }
 
@@ -100,7 +103,7 @@ func TestDuplicateSampleWarningWithCustomBatchType(t *testing.T) {
 	model := func() trainer.Model[customBatch] { return customBatchModel{newLinearModel()} }
 	read := func(_ int, s batch.Step) (customBatch, error) { return customBatch{s}, nil }
 	for _, sharded := range []bool{false, true} {
-		if logged := trainAndCaptureLog(t, 2, 4, sharded, model, read); strings.Contains(logged, "the same sample indices") == sharded {
+		if logged := trainAndCaptureLog(t, 2, 4, sharded, model, read); strings.Contains(logged, "the same sample indices") == sharded || strings.Contains(logged, "error: ") {
 			t.Errorf("sharded %v: the log is %q", sharded, logged)
 		}
 	}
@@ -118,7 +121,7 @@ func TestSaveWarnsAboutPendingAccumulationSteps(t *testing.T) {
 			if _, err := ddp.Save(); err != nil {
 				return err
 			}
-			if n := strings.Count(logged.String(), "pending"); n != want {
+			if n := strings.Count(logged.String(), "pending gradients"); n != want {
 				t.Errorf("rank %d after %d steps: %d warnings, want %d", g.Rank(), step, n, want)
 			}
 			if _, err := ddp.Step(ctx, pointBatch{x: make([][3]float32, 1), y: []float32{1}}); err != nil {

@@ -11,20 +11,25 @@ import (
 
 // Save returns what a checkpoint needs: the values under the names of their
 // parameters, and the optimizer's state under optimizer.STATE.PARAMETER. The
-// caller owns the tensors. They don't include the effect of pending steps, so
-// Save warns if there are any. It doesn't communicate, so one rank can call it alone.
+// caller owns the tensors. Save doesn't communicate, so one rank can call it alone.
+//
+// The tensors don't include the effect of pending steps. If there are any, Save warns,
+// and adds a tensor that makes [DDP.Restore] fail.
 func (d *DDP[B]) Save() ([]Tensor, error) {
+	if err := d.checkNoWeightsErased(); err != nil {
+		return nil, err
+	}
 	if d.pending > 0 {
 		d.cfg.Log.Warn("this checkpoint is being saved in the middle of gradient accumulation, "+
-			"so it omits the pending gradients computed since the last optimizer update; "+
-			"call DDP.Flush on all ranks before saving", "steps", d.pending)
+			"so it omits the pending gradients, and DDP.Restore will reject it; "+
+			"save when DDP.Pending is 0, or call DDP.Flush on all ranks before saving", "steps", d.pending)
 	}
 	tensors, err := d.paramTensors()
 	if err != nil {
 		return nil, err
 	}
 	if d.builtin != nil && d.builtin.HasOtherOwner() { // the state belongs to another DDP, such as that of the previous stage
-		return tensors, nil
+		return append(tensors, d.markerTensors()...), nil
 	}
 	state := d.opt.State()
 	for _, name := range slices.Sorted(maps.Keys(state)) {
@@ -39,7 +44,7 @@ func (d *DDP[B]) Save() ([]Tensor, error) {
 		}
 		tensors = append(tensors, more...)
 	}
-	return tensors, nil
+	return append(tensors, d.markerTensors()...), nil
 }
 
 // optimizerPrefix is the name prefix of checkpoint tensors that hold optimizer state.
@@ -108,10 +113,13 @@ func readTensor(name string, shape []int, values Floats) (Tensor, error) {
 // tensors; if they differ, it fails on all ranks. The error names each tensor
 // that is missing, unknown or has the wrong shape. To load only the weights, for a
 // new run or for predictions, use [Load].
+//
+// Restore fails if the tensors were saved in the middle of gradient accumulation.
 func (d *DDP[B]) Restore(ctx context.Context, updates int, tensors []Tensor) error {
-	value, state, err := d.flattenTensors(tensors)
+	weightsAndState, markers := splitMarkers(tensors)
+	value, state, err := d.flattenTensors(weightsAndState)
 	mismatchErr := checkRanksAgree(ctx, d.group, []string{fmt.Sprintf("restored step %d", updates), fmt.Sprintf("restored values %08x", checksum(tensors))})
-	if err := errors.Join(err, mismatchErr); err != nil {
+	if err := errors.Join(err, markers.checkComplete(updates), mismatchErr); err != nil {
 		return err
 	}
 	for i, at := range d.ranges {
@@ -127,7 +135,14 @@ func (d *DDP[B]) Restore(ctx context.Context, updates int, tensors []Tensor) err
 	}
 	d.reset()
 	d.steps = updates
-	d.droppedWeights = false
+	d.erased, d.erasedErr = nil, nil
+	isUntrained := false
+	if updates == 0 {
+		if isUntrained, err = d.hasInitialWeights(); err != nil {
+			return err
+		}
+	}
+	d.restoreMarkers(markers, updates, isUntrained)
 	return nil
 }
 

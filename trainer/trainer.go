@@ -6,6 +6,8 @@ import (
 	"math"
 
 	"github.com/viterin/vek/vek32"
+
+	"github.com/shardfeed/shardfeed/trainer/internal/modelstate"
 )
 
 // Floats is a slice of float32 values on the host or on a device. The zero
@@ -180,7 +182,9 @@ type Param struct {
 	Role        Role // New reads it: to change it later, call New again
 	Value, Grad Floats
 
-	isLoaded bool // whether Load has set this parameter's values
+	isLoaded        bool   // whether Load has set this parameter's values
+	initialChecksum uint32 // checksum of the values that New has last initialized the parameter with
+	state           modelstate.Param
 }
 
 // Len returns the number of values: the product of the shape.

@@ -22,6 +22,7 @@ import (
 // shape, Load returns an error and leaves the model unchanged.
 func Load[B any](m Model[B], tensors []Tensor, except ...string) error {
 	params := m.Params()
+	tensors, markers := splitMarkers(tensors)
 	given, err := matchWeights(params, stripCompilePrefix(tensors, params), except)
 	if err != nil {
 		return err
@@ -37,6 +38,7 @@ func Load[B any](m Model[B], tensors []Tensor, except ...string) error {
 	}
 	for p := range given {
 		p.isLoaded = true
+		p.state.Uint8 = markers.uint8Input(p)
 	}
 	for _, p := range unallocated {
 		if !p.isLoaded && !isOptional(p) {
@@ -195,31 +197,9 @@ func (w weights) write() error {
 	return nil
 }
 
-// weightsToKeep returns a copy of the weights that New must preserve, or nil if the model is to be reinitialized. In
-// the latter case, it sets d.droppedWeights if existing weights will be lost.
-func (d *DDP[B]) weightsToKeep() (weights, error) {
-	if d.cfg.KeepWeights || d.hasLoadedWeights() {
-		return readWeights(d.params)
-	}
-	d.droppedWeights = slices.ContainsFunc(d.params, func(p *Param) bool {
-		return p.Value.device != nil || slices.ContainsFunc(p.Value.Host, func(x float32) bool { return x != 0 })
-	})
-	return nil, nil
-}
-
 // hasLoadedWeights reports whether Load has set any of the model's parameters.
 func (d *DDP[B]) hasLoadedWeights() bool {
 	return slices.ContainsFunc(d.params, func(p *Param) bool { return p.isLoaded })
-}
-
-// warnIfWeightsDropped logs a warning if New overwrote the model's existing weights. It runs in the first step rather
-// than in New, because the program may still call Restore or Load in between.
-func (d *DDP[B]) warnIfWeightsDropped() {
-	if d.droppedWeights && !d.hasLoadedWeights() {
-		d.warn("the model already had weights, but trainer.New reinitialized them; " +
-			"to keep them, set trainer.Config.KeepWeights (Run.DDP.KeepWeights if you use loop.Run)")
-	}
-	d.droppedWeights = false
 }
 
 // checkParams returns an error if a parameter's role or memory has changed in a way that requires calling New again.

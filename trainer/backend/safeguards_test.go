@@ -48,7 +48,8 @@ func newZeroBatch[T bool | uint8 | float32](step batch.Step) (*batch.Batch, erro
 	return batch.From(step, batch.Values("x", make([]T, 2*n), 2), batch.Values("target", make([]float32, n)))
 }
 
-func TestRepeatedDropoutMasksWarnOnce(t *testing.T) {
+// Dropout warns if it repeats its masks.
+func TestDropoutMasksDoNotRepeat(t *testing.T) {
 	eachTwice := func(step batch.Step) (*batch.Batch, error) {
 		return newZeroBatch[float32](batch.Step{Samples: []int{step.Index / 2}})
 	}
@@ -59,22 +60,22 @@ func TestRepeatedDropoutMasksWarnOnce(t *testing.T) {
 		data      readFunc
 		batchSize int
 		p         float64
-		warnings  int
 	}{
-		"unnumbered batches":  {unnumbered, 8, 0.5, 1},
-		"unnumbered rows":     {unnumbered, 1, 0.5, 1},
-		"a new epoch in each": {unnumbered, 16, 0.5, 0},
-		"numbered batches":    {newZeroBatch[float32], 4, 0.5, 0},
-		"occasional repeats":  {eachTwice, 1, 0.5, 0},
-		"no dropout":          {unnumbered, 4, 0, 0},
+		"unnumbered batches":  {unnumbered, 8, 0.5},
+		"unnumbered rows":     {unnumbered, 1, 0.5},
+		"a new epoch in each": {unnumbered, 16, 0.5},
+		"numbered batches":    {newZeroBatch[float32], 4, 0.5},
+		"occasional repeats":  {eachTwice, 1, 0.5},
+		"no dropout":          {unnumbered, 4, 0},
 	} {
 		logged := trainAndCaptureLog(t, c.data, sampler.Distributed{Global: c.batchSize}, append(nn.MLP(2, 1), &nn.Dropout{P: c.p}))
-		if got := strings.Count(logged, "Dropout is repeating"); got != c.warnings {
-			t.Errorf("%s: got %d warnings, want %d", name, got, c.warnings)
+		if logged != "" {
+			t.Errorf("%s: got the warnings %q", name, logged)
 		}
 	}
 }
 
+// Only weights that may come from an earlier release see booleans scaled like pixels, with one warning.
 func TestWarnsOnceWhenBooleansAreScaledAsPixels(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "plans.csv")
 	check(os.WriteFile(path, []byte("free,paid,age,target\ntrue,false,3,0\nfalse,true,4,1\n"), 0o600))
@@ -90,7 +91,15 @@ func TestWarnsOnceWhenBooleansAreScaledAsPixels(t *testing.T) {
 		return batch.From(b.Step, batch.Values(c.Name, batch.Append([]float32{}, c), c.Shape...), b.Column("target"))
 	}
 	expect := func(name string, data loop.Data, order sampler.Distributed, want int) {
-		if got := strings.Count(trainAndCaptureLog(t, data, order, nn.MLP(2, 1)), "contains booleans"); got != want {
+		if logged := trainAndCaptureLog(t, data, order, nn.MLP(2, 1)); strings.Contains(logged, "contains booleans") {
+			t.Errorf("%s: a new model got the warning %q", name, logged)
+		}
+		loaded := &nn.Model{Net: []nn.Layer{&nn.Linear{Name: "fc", In: 2, Out: 1}}}
+		check(trainer.Load(loaded, []trainer.Tensor{
+			{Name: "fc.weight", Shape: []int{1, 2}, Data: []float32{1, 2}},
+			{Name: "fc.bias", Shape: []int{1}, Data: []float32{3}},
+		}))
+		if got := strings.Count(trainAndCaptureLog(t, data, order, loaded.Net), "contains booleans"); got != want {
 			t.Errorf("%s: got %d warnings, want %d", name, got, want)
 		}
 	}

@@ -37,6 +37,9 @@ func (t *training) evaluate(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("evaluation: %w", err)
 	}
+	if err := t.checkClassConflicts(ctx); err != nil {
+		return err
+	}
 	sum, err := localScore.Sum(ctx, t.group)
 	if err == nil && isEmptyScore(sum) { // the model did not count rows on any rank, so use our count
 		localScore.Rows = rows
@@ -78,7 +81,7 @@ func (t *training) evaluateLocal(ctx context.Context) (score nn.Score, rows int,
 	if t.testBatches == nil {
 		order := sampler.Distributed{Order: sampler.Sequential(t.Test.Len()), Rank: t.group.Rank(), World: t.group.Size(), Tail: sampler.Uneven}
 		plan := planOrDefault(t.Test, batch.Plan{Samples: order.Epoch, Size: evalBatchSize})
-		t.testBatches = t.newBatchSource(plan, t.Test, hostloss.TrimPadding)
+		t.testBatches = t.newBatchSource(plan, t.Test, t.watchClassConflicts(t.newFetchFunc(t.Test, hostloss.TrimPadding)))
 	}
 	for b, err := range t.testBatches(skipping.WithEachOnce(ctx), 0, 0, 1) {
 		if err != nil {

@@ -15,13 +15,13 @@ import (
 	"github.com/shardfeed/shardfeed/pinned"
 )
 
-// newBatchSource returns a source that loads batches from data according to plan, and copies them to Run.Device if
-// that is set. If adjustStep is not nil, it is applied to each step before the step is read.
+// newBatchSource returns a source that loads the batches of data with fetch, according to plan. It copies them to
+// Run.Device if that is set.
 //
 // It does not use Pipeline.Epochs, which would bypass the Read method of a user-defined type that embeds the
 // pipeline.
-func (t *training) newBatchSource(plan loader.Plan, data Data, adjustStep func(batch.Step) batch.Step) pinned.Source {
-	batches := loader.New(plan, t.newFetchFunc(data, adjustStep), loaderConfig(data))
+func (t *training) newBatchSource(plan loader.Plan, data Data, fetch loader.Fetch[*batch.Batch]) pinned.Source {
+	batches := loader.New(plan, fetch, loaderConfig(data))
 	source := pinned.Source(batches.Epochs)
 	if t.Device != nil {
 		feeder := pinned.NewFeeder(source, t.Device, pinned.FeederConfig{})
@@ -74,9 +74,15 @@ func (t *training) newFetchFunc(data Data, adjustStep func(batch.Step) batch.Ste
 		if err != nil {
 			return nil, fmt.Errorf("loop: cannot use the batch returned by Data.Read: %w", err)
 		}
-		if !b.Place(requested) && !warned.Swap(true) {
-			t.Log.Warn("the rows added to pad a batch will count as real samples because Data.Read reordered, added or removed rows; " +
-				"in Data.Read, keep the padding rows last and set Batch.Samples to the sample index of each row")
+		switch {
+		case b.Place(requested):
+		case !b.Traits.Unnumbered:
+			b.Release()
+			return nil, errors.New("loop: Data.Read moved padding rows away from the end of the batch, so they would count as real samples; " +
+				"keep the padding rows (see Step.Padded) at the end, or drop them")
+		case !warned.Swap(true): // Read may have dropped the padding
+			t.Log.Warn("Data.Read changed the number of rows without providing their sample indices, " +
+				"so padding may count as real samples; set Batch.Samples to the sample index of each row")
 		}
 		return b, nil
 	}

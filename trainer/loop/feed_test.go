@@ -65,7 +65,7 @@ func TestReadMayReturnSameBatchForEveryStep(t *testing.T) {
 		b.Retain()
 		return b, nil
 	}
-	got := mustTrain(t, 2, func(_ int, r *loop.Run) { r.Data = same })
+	got := mustTrain(t, 1, func(_ int, r *loop.Run) { r.Data = same })
 	if got.Epochs != 3 || got.Updates != updatesPerRun || got.Rows != 2*updatesPerRun || b.Epoch != 0 || b.Index != 0 {
 		t.Errorf("%+v, and the shared batch is at %+v", got.Result, b.Step)
 	}
@@ -139,5 +139,31 @@ func TestTrainAutotunesWorkersUnlessPrefetchIsOverridden(t *testing.T) {
 				t.Errorf("overrides %t: %d workers", overrides, workers)
 			}
 		})
+	}
+}
+
+// reversedPoints returns the rows of each step in reverse order.
+type reversedPoints struct {
+	points
+	dropsPadding bool
+}
+
+func (p reversedPoints) Read(ctx context.Context, step batch.Step) (*batch.Batch, error) {
+	samples := slices.Clone(step.Samples)
+	if p.dropsPadding {
+		samples = samples[:step.Rows()]
+	}
+	slices.Reverse(samples)
+	return p.points.Read(ctx, batch.Step{Samples: samples})
+}
+
+func TestReadThatMovesPaddingRowsFails(t *testing.T) {
+	const rows = 13 // the last step of rank 1 has one sample and one padding row
+	_, err := train(t.Context(), 2, func(_ int, r *loop.Run) { r.Data = reversedPoints{points: rows} })
+	if err == nil || !strings.Contains(err.Error(), "Data.Read moved padding rows") {
+		t.Errorf("got %v, want an error about the padding", err)
+	}
+	if o := mustTrain(t, 2, func(_ int, r *loop.Run) { r.Data = reversedPoints{rows, true} }); o.Updates != 6 {
+		t.Errorf("without the padding rows, the run made %d updates, want 6", o.Updates)
 	}
 }

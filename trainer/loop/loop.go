@@ -79,7 +79,8 @@ type Run struct {
 
 	// Test is evaluated after each epoch and at the end of the run. Each sample
 	// counts once, so a bad sample that SkipBad skips is not replaced. If Test is nil,
-	// there is no evaluation. An empty Test is an error.
+	// there is no evaluation. An empty Test is an error. So is a Test whose classes are
+	// numbered differently than those of Data, if the model evaluates with that column.
 	Test Data
 	// Best is the metric that selects the best checkpoint. It requires Test. The default
 	// is Accuracy, or Loss as long as the model has not classified any row correctly,

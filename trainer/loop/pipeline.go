@@ -3,7 +3,6 @@ package loop
 import (
 	"errors"
 	"fmt"
-	"slices"
 
 	"github.com/shardfeed/shardfeed/loader"
 	"github.com/shardfeed/shardfeed/sampler"
@@ -99,29 +98,6 @@ func checkTestPipeline(p pipeline, g trainer.Group) error {
 			"but evaluation must include every sample; omit Config.DropLast")
 	}
 	return nil
-}
-
-// warnIfClassesDiffer logs a warning if Run.Data and Run.Test assign different label indices to the same class. This
-// is not an error, because the model may not use that column.
-func (r *Run) warnIfClassesDiffer() {
-	type classified interface{ Classes() map[string][]string }
-	data, ok := r.Data.(classified)
-	test, testOK := r.Test.(classified)
-	if !ok || !testOK {
-		return
-	}
-	known := data.Classes()
-	for column, names := range test.Classes() {
-		for number, name := range names {
-			if other := slices.Index(known[column], name); other >= 0 && other != number {
-				r.Log.Warn("a class has different label indices in Run.Data and Run.Test, "+
-					"so evaluation metrics that use these labels will be wrong; "+
-					"use the same list of classes for both datasets",
-					"column", column, "class", name, "Data", other, "Test", number)
-				return
-			}
-		}
-	}
 }
 
 // checkPipelineRank returns an error if p's rank or world size differs from g's. The field argument, "Data" or

@@ -122,15 +122,15 @@ func (n datasetWithClasses) Classes() map[string][]string {
 
 var _ interface{ Classes() map[string][]string } = (*pipeline.Pipeline)(nil)
 
-func TestWarnsIfTrainAndTestClassIndicesDiffer(t *testing.T) {
-	for want, names := range [][]string{{"ants"}, {"bees"}} {
+func TestFailsIfTrainAndTestClassIndicesDiffer(t *testing.T) {
+	for want, names := range [][]string{{"ants", "bees", "cats", "dogs"}, {"bees", "ants", "cats", "dogs"}} {
 		var logged bytes.Buffer
 		_, err := train(t.Context(), 1, func(_ int, r *loop.Run) {
-			r.Data = datasetWithClasses{r.Data, []string{"ants", "bees"}}
+			r.Data = datasetWithClasses{r.Data, []string{"ants", "bees", "cats", "dogs"}}
 			r.Test = datasetWithClasses{r.Test, names}
 			r.Log = slog.New(slog.NewTextHandler(&logged, nil))
 		})
-		if got := strings.Count(logged.String(), "class=bees Data=1 Test=0"); err != nil || got != want {
+		if got := strings.Count(logged.String(), "class=bees Data=1 Test=0"); (err != nil) != (want > 0) || got != want {
 			t.Errorf("testing on %v gives the error %v and the log %q", names, err, &logged)
 		}
 	}

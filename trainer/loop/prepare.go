@@ -102,9 +102,6 @@ func (r *Run) checkTestData(g trainer.Group) error {
 	if r.Test.Len() == 0 {
 		return errors.New("loop: Run.Test has no samples; check the data source, or omit Run.Test to skip evaluation")
 	}
-	if g.Rank() == 0 {
-		r.warnIfClassesDiffer()
-	}
 	if p, ok := r.Test.(pipeline); ok {
 		return checkTestPipeline(p, g)
 	}

@@ -81,22 +81,28 @@ func TestOnlyRank0CheckpointSettingsApply(t *testing.T) {
 	checkSavedCheckpoints(t, dir, 25, 30, 33)
 }
 
-// Training the same model a second time reinitializes its weights and logs a warning, unless KeepWeights or Resume is
-// set.
-func TestRetrainingWarnsAboutDiscardedWeights(t *testing.T) {
-	for name, warns := range map[string]bool{"anew": true, "KeepWeights": false, "Resume": false} {
+// Training the same model a second time fails before it saves a checkpoint, unless KeepWeights or Resume is set.
+func TestRetrainingNeverDiscardsWeights(t *testing.T) {
+	var nextLosses []float64
+	for _, name := range []string{"anew, and then KeepWeights", "KeepWeights", "Resume"} {
 		model, dir := newRun().Model, t.TempDir()
-		first := mustTrain(t, 1, func(_ int, r *loop.Run) { r.Model, r.Checkpoint, r.Epochs = model, dir, 2 })
-		var log strings.Builder
-		second := mustTrain(t, 1, func(_ int, r *loop.Run) {
-			r.Model, r.Log, r.DDP.KeepWeights = model, newWarningLogger(&log), name == "KeepWeights"
-			if name == "Resume" {
-				r.Checkpoint, r.Resume = dir, true
-			}
-		})
-		if strings.Contains(log.String(), "KeepWeights") != warns || (second.losses[0] == first.losses[0]) != warns {
-			t.Errorf("%s: first losses %v and %v, warnings %q", name, first.losses[0], second.losses[0], log.String())
+		mustTrain(t, 1, func(_ int, r *loop.Run) { r.Model, r.Checkpoint, r.Epochs = model, dir, 2 })
+		if name != "Resume" {
+			dir = t.TempDir()
 		}
+		if strings.HasPrefix(name, "anew") {
+			_, err := train(t.Context(), 1, func(_ int, r *loop.Run) { r.Model, r.Checkpoint = model, dir })
+			if err == nil || !strings.Contains(err.Error(), "KeepWeights") {
+				t.Errorf("got %v, want an error that names KeepWeights", err)
+			}
+		}
+		second := mustTrain(t, 1, func(_ int, r *loop.Run) {
+			r.Model, r.Checkpoint, r.Resume, r.DDP.KeepWeights = model, dir, name == "Resume", name != "Resume"
+		})
+		nextLosses = append(nextLosses, second.losses[0])
+	}
+	if untrained := mustTrain(t, 1, nil).losses[0]; nextLosses[0] != nextLosses[1] || slices.Contains(nextLosses, untrained) {
+		t.Errorf("the second runs began with the losses %v; want the first two equal, and none %v", nextLosses, untrained)
 	}
 }
 

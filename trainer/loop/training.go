@@ -21,16 +21,17 @@ import (
 // training holds one rank's state during a call to Run.Train.
 type training struct {
 	Run
-	group         trainer.Group
-	stepsPerEpoch int
-	shape         accumulation.Shape // how Run.Data splits steps for gradient accumulation
-	ddp           *trainer.DDP[*batch.Batch]
-	testBatches   pinned.Source
-	closers       []func() error // functions that close the device feeders and unlock the checkpoint directory
-	stopSignal    stopSignal
-	metricHistory metricHistory
-	saveSettings  saveSettings          // rank 0's checkpoint settings
-	latest        checkpoint.Checkpoint // metadata of the latest checkpoint; kept current only on rank 0
+	group          trainer.Group
+	stepsPerEpoch  int
+	shape          accumulation.Shape // how Run.Data splits steps for gradient accumulation
+	ddp            *trainer.DDP[*batch.Batch]
+	testBatches    pinned.Source
+	classConflicts []*classConflict
+	closers        []func() error // functions that close the device feeders and unlock the checkpoint directory
+	stopSignal     stopSignal
+	metricHistory  metricHistory
+	saveSettings   saveSettings          // rank 0's checkpoint settings
+	latest         checkpoint.Checkpoint // metadata of the latest checkpoint; kept current only on rank 0
 
 	position       sampler.Cursor // position of the next step
 	finalUpdate    int            // update count at which the run ends
@@ -71,6 +72,7 @@ func (t *training) begin(ctx context.Context) error {
 		return fmt.Errorf("loop: directory %s already contains a checkpoint from update %d; "+
 			"set Run.Resume to resume from it, or use a different directory", t.Checkpoint, start.Updates)
 	}
+	t.classConflicts = t.findClassConflicts()
 	t.position = start.At
 	t.shape = accumulationShape(t.Data)
 	t.stepsPerEpoch = epochBatches(t.Data, t.Order, t.DropLast)
@@ -173,7 +175,7 @@ func (t *training) runSteps(ctx context.Context) error {
 	if data, ok := t.Data.(streamPipeline); ok {
 		data.Seek(t.position.Epoch, t.position.Step)
 	}
-	batches := t.newBatchSource(t.plan(), t.Data, nil)(ctx, t.position.Epoch, t.position.Step, t.Epochs)
+	batches := t.newBatchSource(t.plan(), t.Data, t.newFetchFunc(t.Data, nil))(ctx, t.position.Epoch, t.position.Step, t.Epochs)
 	waitStart := time.Now()
 	for b, err := range t.fillMissingSteps(batches) {
 		t.result.Wait += time.Since(waitStart)

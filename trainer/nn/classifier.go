@@ -40,8 +40,8 @@ type Classifier struct {
 	// trainer.Load, and training them needs a new DDP.
 	Net []Layer
 	// Image is the column with the input: integers, float32 or float64. uint8 is
-	// divided by 255. "" means image. Convolutions need the channels first: set
-	// Images.Planar in the pipeline.
+	// divided by 255, but booleans are 0 and 1. "" means image. Convolutions need
+	// the channels first: set Images.Planar in the pipeline.
 	Image string
 	// Label is the column with the number of the class, from 0. It can have any
 	// integer type. A null without a fill value is an error. "" means label.

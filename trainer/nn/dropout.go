@@ -15,8 +15,10 @@ import (
 //
 // The choice depends only on the seed, the layer's index, the epoch and the
 // sample. So it doesn't depend on the number of ranks, and is the same after a
-// resume. Batches that do not come from a sampler therefore need distinct sample
-// numbers or epochs. Dropout logs one warning if consecutive batches repeat them.
+// resume. A batch that does not come from a sampler may have no sample numbers, or
+// repeat those of the previous batch. trainer.DDP then makes the choice depend
+// on the update too. It cannot do so for a custom model that
+// creates its own Pass, so Dropout logs one warning if its masks repeat there.
 type Dropout struct {
 	P float64 // probability of zeroing a value, from 0 to 1
 
@@ -73,13 +75,14 @@ func (l *Dropout) countEarlierSiblings(p *Pass) (n uint64) {
 
 // Mask sets mask to the factors of a row's values in training.
 func (l *Dropout) Mask(p *Pass, row int, mask []float32) {
+	seed, samples := p.masks.Source(p.Seed, p.Samples)
 	sample := row
-	if p.Samples != nil {
-		sample = p.Samples[row]
+	if samples != nil {
+		sample = samples[row]
 	}
 	var key [8 + 4*8]byte
 	copy(key[:8], "dropout1")
-	for i, v := range [...]uint64{p.Seed, uint64(p.Layer) + l.siblingIndex<<32, uint64(p.Epoch), uint64(sample)} {
+	for i, v := range [...]uint64{seed, uint64(p.Layer) + l.siblingIndex<<32, uint64(p.Epoch), uint64(sample)} {
 		binary.BigEndian.PutUint64(key[8+8*i:], v)
 	}
 	sum := sha256.Sum256(key[:])

@@ -7,6 +7,7 @@ import (
 	"reflect"
 
 	"github.com/shardfeed/shardfeed/trainer"
+	"github.com/shardfeed/shardfeed/trainer/internal/modelstate"
 	"github.com/shardfeed/shardfeed/trainer/nn/internal/gemm"
 )
 
@@ -36,9 +37,10 @@ type Pass struct {
 	Epoch   int
 	Samples []int // sample index of each row; nil means the rows are numbered from 0
 
-	isRecomputing bool   // whether this pass repeats an inference pass to recover its activations
-	numNested     int    // number of nested layers that have run so far
-	trace         *trace // validation state; nil if a custom model runs the pass
+	isRecomputing bool              // whether this pass repeats an inference pass to recover its activations
+	numNested     int               // number of nested layers that have run so far
+	trace         *trace            // validation state; nil if a custom model runs the pass
+	masks         *modelstate.Masks // nil unless a DDP trains a model of this package
 }
 
 // Layer is a differentiable function with parameters. The matrices that its

@@ -29,7 +29,7 @@ type Model struct {
 	// Net is the layers, in order.
 	Net []Layer
 	// Input is the column with the input: integers, float32 or float64. uint8 is
-	// divided by 255. "" means input.
+	// divided by 255, but booleans are 0 and 1. "" means input.
 	Input string
 	// Loss is required by Step and Evaluate.
 	Loss Loss

@@ -102,6 +102,9 @@ func TestNetCanBeModifiedBetweenRuns(t *testing.T) {
 		var want []trainer.Tensor
 		for _, h := range []editableNet{fresh, listed, used} {
 			change(h)
+			for _, p := range h.Params() {
+				clear(p.Value.Host) // New must not erase trained weights
+			}
 			_, err := trainOneStep(t, h.Classifier, trainer.Config{Log: discardLogger})
 			got := paramsToTensors(h.Params())
 			if want == nil {

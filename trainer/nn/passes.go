@@ -11,6 +11,7 @@ import (
 	"github.com/shardfeed/shardfeed/trainer"
 	"github.com/shardfeed/shardfeed/trainer/internal/claim"
 	"github.com/shardfeed/shardfeed/trainer/internal/columns"
+	"github.com/shardfeed/shardfeed/trainer/internal/modelstate"
 	"github.com/shardfeed/shardfeed/trainer/nn/internal/simd"
 )
 
@@ -24,7 +25,8 @@ type runner struct {
 	seed          uint64
 	holder        claim.Holder
 	netCache      netCache
-	booleans      columns.BooleanCheck
+	scaling       columns.Uint8Scaling
+	isScaled      bool   // whether the last input was divided by 255
 	x             Matrix // buffer for input that has to be converted to float32
 	outputShape   shape  // shape of the last forward pass's output
 	xs, dys       inputCopies
@@ -125,13 +127,18 @@ func hostColumn(b *batch.Batch, name, option string) (batch.Column, error) {
 
 // run performs a forward pass on the given column of b, and returns the outputs for each row that is not padding.
 func (m *runner) run(ctx context.Context, net []Layer, b *batch.Batch, column batch.Column, train bool) (Matrix, error) {
+	state := modelstate.OfModel(m.params.list)
+	m.isScaled = column.Type == batch.Uint8 && m.scaling.IsScaled(state, b, column.Name, train)
 	x, err := m.inputMatrix(b, column)
 	if err != nil {
 		return Matrix{}, err
 	}
 	m.pass = Pass{Context: ctx, Train: train, Seed: m.seed, Epoch: b.Epoch, Samples: b.Samples}
 	in := newShape(column.Shape)
-	if !train {
+	if train {
+		m.pass.masks = state.Masks
+		m.pass.masks.Begin(b)
+	} else {
 		m.lastInference = inferencePass{model: m, pass: m.pass, net: net, x: x, inShape: in}
 		m.trace.inference = &m.lastInference
 	}
@@ -152,7 +159,7 @@ func (m *runner) stepEmpty(ctx context.Context, net []Layer, ready func(param in
 	return m.backward(net, Matrix{Cols: y.Cols}, ready)
 }
 
-// inputMatrix returns a column of b as a float32 matrix, omitting padding rows. It scales uint8 values to [0, 1].
+// inputMatrix returns a column of b as a float32 matrix, omitting padding rows. It scales pixels to [0, 1].
 func (m *runner) inputMatrix(b *batch.Batch, column batch.Column) (Matrix, error) {
 	rows, width := b.Rows(), column.Values()
 	switch {
@@ -161,8 +168,7 @@ func (m *runner) inputMatrix(b *batch.Batch, column batch.Column) (Matrix, error
 			"float32 or float64 type; convert it with pipeline.Config.Transform", column.Field)
 	case column.Type == batch.Float32:
 		return Matrix{Rows: rows, Cols: width, Data: batch.View[float32](column)[:rows*width]}, nil
-	case column.Type == batch.Uint8:
-		m.booleans.WarnIfBoolean(b, column.Name)
+	case m.isScaled:
 		m.x = m.x.Resize(rows, width)
 		simd.ScalePixels(m.x.Data, column.Data)
 		return m.x, nil

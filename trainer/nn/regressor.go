@@ -18,7 +18,7 @@ type Regressor struct {
 	// Net has one output for each value in a row of Target.
 	Net []Layer
 	// Input is the column with the input: integers, float32 or float64. uint8 is
-	// divided by 255. "" means input.
+	// divided by 255, but booleans are 0 and 1. "" means input.
 	Input string
 	// Target is the column with the expected outputs: integers, float32 or float64.
 	// They are not scaled, unless Target is the column Input. A null without a
@@ -124,7 +124,7 @@ func (r *Regressor) lossAndGradient(ctx context.Context, b *batch.Batch, train b
 		return 0, err
 	}
 	r.dy = r.dy.Resize(y.Rows, y.Cols)
-	pixels := column.Name == r.inputName() && column.Type == batch.Uint8
+	pixels := column.Name == r.inputName() && r.runner.isScaled
 	for i := range r.dy.Data {
 		target := r.targets[i]
 		if pixels {

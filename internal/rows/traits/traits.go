@@ -46,6 +46,8 @@ type Traits struct {
 	Moves      *Moves                   // nil unless a stream's column order differs from the stored order
 	// Delivery is set on the batches that a pipeline with streams yields.
 	Delivery *Delivery
+	// OnColumnRead, if not nil, is called when a column of the batch is looked up by its name.
+	OnColumnRead func(name string)
 }
 
 // Moves maps columns from JSON key order back to the stored order, in which each column appears at its first non-null

@@ -242,8 +242,10 @@ func (l *dropout) forward(n *network, x matrix) matrix {
 	}
 	// It is safe to overwrite host: the previous mask was copied before the previous batch's loss became available.
 	values := view[float32](host)
+	pass := n.Pass
+	pass.Seed, pass.Samples = n.masks.Source(n.Seed, n.Samples)
 	for row := range x.rows {
-		l.Mask(&n.Pass, row, values[row*x.cols:(row+1)*x.cols])
+		l.Mask(&pass, row, values[row*x.cols:(row+1)*x.cols])
 	}
 	n.schedule(func(t *cuda.Thread) error { return t.CopyIn(t.Compute(), mask, host) })
 	n.launch("multiply", x.len(), y.addr, x.addr, mask)

@@ -10,6 +10,7 @@ import (
 	"github.com/shardfeed/shardfeed/trainer"
 	"github.com/shardfeed/shardfeed/trainer/cuda/internal/kernels"
 	"github.com/shardfeed/shardfeed/trainer/internal/columns"
+	"github.com/shardfeed/shardfeed/trainer/internal/modelstate"
 	"github.com/shardfeed/shardfeed/trainer/nn"
 )
 
@@ -29,7 +30,8 @@ type network struct {
 	tasks        []task
 	err          error
 
-	booleans columns.BooleanCheck
+	scaling columns.Uint8Scaling
+	masks   *modelstate.Masks // nil unless a DDP runs the current pass
 
 	// State of the backward pass.
 	pending        []*trainer.Param // parameters that the backward pass has not reached yet
@@ -271,16 +273,15 @@ func findColumn(b *batch.Batch, name, setting string) (column, error) {
 	return column{f, b.Addr + uintptr(offset)}, nil
 }
 
-// inputMatrix returns column c of b as a float32 matrix for the first layer, excluding padding rows. It divides uint8
-// values by 255.
+// inputMatrix returns column c of b as a float32 matrix for the first layer, excluding padding rows. It divides pixels
+// by 255.
 func (n *network) inputMatrix(b *batch.Batch, c column) matrix {
 	x := matrix{b.Rows(), c.Values(), c.addr}
 	switch {
 	case !columns.IsDenseNumeric(c.Field):
 		n.fail(fmt.Errorf("gpu: invalid image column %v: must have a fixed shape and an integer, float32 or float64 type",
 			c.Field))
-	case c.Type == batch.Uint8:
-		n.booleans.WarnIfBoolean(b, c.Name)
+	case c.Type == batch.Uint8 && n.scaling.IsScaled(modelstate.OfModel(n.params), b, c.Name, n.Train):
 		x = n.allocMatrix(&n.pixels, x.rows, x.cols)
 		n.launch("pixels", x.len(), x.addr, c.addr)
 	case c.Type != batch.Float32:

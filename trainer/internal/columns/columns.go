@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/trainer/internal/modelstate"
 )
 
 // Require returns an error unless b has the named column. The error mentions setting, a description of the struct
@@ -15,6 +16,9 @@ import (
 func Require(b *batch.Batch, name, setting string) error {
 	for _, f := range b.Layout.Fields() {
 		if f.Name == name {
+			if b.Traits.OnColumnRead != nil { // a model on a GPU does not call b.Column
+				b.Traits.OnColumnRead(name)
+			}
 			return nil
 		}
 	}
@@ -47,19 +51,28 @@ func RejectNulls[T int | float64](b *batch.Batch, name string, values []T, width
 	return nil
 }
 
-// BooleanCheck warns once if a model divides a boolean column by 255 as if it contained pixels. The scaling cannot be
-// fixed, because saved weights depend on it.
-type BooleanCheck struct{ warned bool }
+// Uint8Scaling decides whether a model divides its uint8 input by 255.
+type Uint8Scaling struct{ warned bool }
 
-// WarnIfBoolean logs a one-time warning if the named uint8 column of b contains booleans. Models must call it when
-// they divide the column by 255.
-func (c *BooleanCheck) WarnIfBoolean(b *batch.Batch, name string) {
+// IsScaled reports whether the named uint8 column of b is divided by 255. Pixels are, and booleans are not. The first
+// training pass records the choice in model, because the weights depend on it from then on.
+func (s *Uint8Scaling) IsScaled(model *modelstate.Param, b *batch.Batch, name string, train bool) bool {
 	hasBooleans := b.Kinds[name] == "bool" || b.Layout.IsBool(name) || slices.Contains(b.Traits.Booleans, name)
-	if c.warned || !hasBooleans {
-		return
+	input := model.Uint8
+	if input == modelstate.Undecided {
+		input = modelstate.Scaled
+		if hasBooleans {
+			input = modelstate.Booleans
+		}
+		if train {
+			model.Uint8 = input
+		}
 	}
-	c.warned = true
-	slog.Warn("nn: the input column contains booleans, which are stored as uint8 and scaled like pixels, so true becomes 1/255; "+
-		"for a new model, convert the column c to float32, for example in pipeline.Config.Transform: "+
-		"batch.Values(c.Name, batch.Append([]float32{}, c), c.Shape...)", "column", name)
+	if input == modelstate.Scaled && hasBooleans && !s.warned {
+		s.warned = true
+		slog.Warn("nn: the input column contains booleans, and true becomes 1/255, as the checkpoints of releases before v0.13.0 expect; "+
+			"if the weights expect 1, convert the column c to float32, for example in pipeline.Config.Transform: "+
+			"batch.Values(c.Name, batch.Append([]float32{}, c), c.Shape...)", "column", name)
+	}
+	return input == modelstate.Scaled
 }

@@ -1,0 +1,34 @@
+// Package modelstate holds the state that trainer.DDP shares with the CPU and GPU models, besides their weights.
+//
+// The state is attached to the parameters. So it reaches a model that is wrapped in a user's type, and it follows a
+// layer that several models share.
+package modelstate
+
+// Param is the state of one trainer.Param.
+type Param struct {
+	// Uint8 is used only in a model's first parameter, whose layer receives the input.
+	Uint8 Uint8Input
+	// Masks belongs to the DDP that is running a training step with the parameter. It is nil at other times.
+	Masks *Masks
+}
+
+// Of returns the state of a *trainer.Param. Package trainer sets this variable, which avoids an import cycle.
+var Of func(param any) *Param
+
+// OfModel returns the state of the first of a model's parameters. A model without parameters keeps no state.
+func OfModel[P any](params []*P) *Param {
+	if len(params) == 0 {
+		return new(Param)
+	}
+	return Of(params[0])
+}
+
+// Uint8Input says which form of a uint8 input column a model's weights were trained on.
+type Uint8Input uint8
+
+// The forms of uint8 input.
+const (
+	Undecided Uint8Input = iota // the weights were not trained on such a column
+	Scaled                      // divided by 255, as pixels are; releases before v0.13.0 also divided booleans
+	Booleans                    // 0 and 1
+)
