@@ -30,12 +30,12 @@ const (
 	root   = "../../"
 )
 
-// The exported API is backward compatible with every release, both with and without the cuda and mpi build tags.
+// The exported API is backward compatible with every release that recorded it, both with and without the cuda and mpi build tags.
 func TestAPIIsBackwardCompatible(t *testing.T) {
 	needs.Program(t, "go")
 	long.Test(t)
 	standard := newImporter(nil)
-	forReleases(t, releases, func(t *testing.T, r release) {
+	forReleases(t, apiBaselines, func(t *testing.T, r release) {
 		for name, tags := range map[string][]string{"default": nil, "tagged": {"cuda", "mpi"}} {
 			t.Run(name, func(t *testing.T) {
 				source := newImporter(standard, tags...)

@@ -22,7 +22,7 @@ func TestCommandIsBackwardCompatible(t *testing.T) {
 	command := filepath.Join(t.TempDir(), "shardfeed.exe")
 	runProgram(t, "go", "build", "-buildvcs=false", "-ldflags=-s", "-o", command, "../../cmd/shardfeed")
 	t.Setenv("SHARDFEED_CACHE", t.TempDir())
-	forReleases(t, releases, func(t *testing.T, r release) {
+	forReleases(t, apiBaselines, func(t *testing.T, r release) {
 		t.Run("flags", func(t *testing.T) { testFlagsAreUnchanged(t, r, command) })
 		if !slices.Contains(partialBaselines, r) {
 			t.Run("resume", func(t *testing.T) { testTrainCommandResumes(t, r, command) })

@@ -1,7 +1,7 @@
 // Package compat tests that programs and files made for the released versions keep working.
 //
 // The tests use public interfaces only. The releases wrote the files in testdata: see
-// testdata/record. If a test fails, change the code, not the files.
+// testdata/record. If a test fails, change the code, not the files. README.md has the exception for wrong results.
 package compat
 
 import (
@@ -25,23 +25,27 @@ var record = flag.String("record", "", "write the fixtures of this release; only
 type release struct{ commit, dir string }
 
 var (
-	first    = release{"082d2ce", "testdata"}
-	second   = release{"462510b", "testdata/462510b"}
-	third    = release{"332288a", "testdata/332288a"}
-	fourth   = release{"39bebf54", "testdata/39bebf54"}
-	fifth    = release{"0c057455", "testdata/0c057455"}
-	sixth    = release{"71d2427d", "testdata/71d2427d"}
-	seventh  = release{"4b2b8afc", "testdata/4b2b8afc"}
-	eighth   = release{"6d25c446", "testdata/6d25c446"}
-	ninth    = release{"58873604", "testdata/58873604"}
-	tenth    = release{"930686b6", "testdata/930686b6"}
-	eleventh = release{"02f6dc86", "testdata/02f6dc86"}
-	twelfth  = release{"500c0aa8", "testdata/500c0aa8"}
+	first      = release{"082d2ce", "testdata"}
+	second     = release{"462510b", "testdata/462510b"}
+	third      = release{"332288a", "testdata/332288a"}
+	fourth     = release{"39bebf54", "testdata/39bebf54"}
+	fifth      = release{"0c057455", "testdata/0c057455"}
+	sixth      = release{"71d2427d", "testdata/71d2427d"}
+	seventh    = release{"4b2b8afc", "testdata/4b2b8afc"}
+	eighth     = release{"6d25c446", "testdata/6d25c446"}
+	ninth      = release{"58873604", "testdata/58873604"}
+	tenth      = release{"930686b6", "testdata/930686b6"}
+	eleventh   = release{"02f6dc86", "testdata/02f6dc86"}
+	twelfth    = release{"500c0aa8", "testdata/500c0aa8"}
+	thirteenth = release{"6d3368fa", "testdata/6d3368fa"}
 
-	releases = []release{first, second, third, fourth, fifth, sixth, seventh, eighth, ninth, tenth, eleventh, twelfth}
+	releases = []release{first, second, third, fourth, fifth, sixth, seventh, eighth, ninth, tenth, eleventh, twelfth, thirteenth}
 
-	// partialBaselines lists the releases whose fixtures cover only their API and the formats that they introduced.
-	partialBaselines = []release{eighth, ninth, tenth, eleventh, twelfth}
+	// partialBaselines lists the releases whose fixtures cover at most their API and the formats that they introduced.
+	partialBaselines = []release{eighth, ninth, tenth, eleventh, twelfth, thirteenth}
+
+	// apiBaselines lists the releases that recorded their API, flags and programs.
+	apiBaselines = releases[:slices.Index(releases, thirteenth)]
 )
 
 // forReleasesSince runs test as a subtest for the release oldest, and for every later release that has a complete set

@@ -34,12 +34,12 @@ func TestNestedModulesRequireReleasedVersion(t *testing.T) {
 				t.Fatalf("go.mod requires no commit of shardfeed, and a clone may have no tags: %s", howToRequire)
 			}
 			version, time, commit := found[1], found[2], found[3]
-			i := slices.IndexFunc(releases, func(r release) bool { return strings.HasPrefix(commit, r.commit) })
+			i := slices.IndexFunc(apiBaselines, func(r release) bool { return strings.HasPrefix(commit, r.commit) })
 			if i < 0 {
-				t.Fatalf("go.mod requires %s, which is no release: %s", commit, howToRequire)
+				t.Fatalf("go.mod requires %s, which is no release with a recorded API: %s", commit, howToRequire)
 			}
 			checkCommitTime(t, commit, time)
-			checkUsesOnlyReleasedAPI(t, folder, releases[i])
+			checkUsesOnlyReleasedAPI(t, folder, apiBaselines[i])
 			if !strings.HasPrefix(folder, "examples/") {
 				return
 			}

@@ -35,7 +35,7 @@ func listPrograms(t *testing.T) (all []string) {
 
 func TestReleasedProgramsStillExist(t *testing.T) {
 	got := listPrograms(t)
-	for _, r := range releases {
+	for _, r := range apiBaselines {
 		if *record != "" && !r.isRecording() {
 			continue
 		}

@@ -22,11 +22,12 @@ import shardfeed
 
 FIXTURES = pathlib.Path(__file__).parents[3] / "internal/compat/testdata"
 LATER_RELEASES = (
-    "462510b 332288a 39bebf54 0c057455 71d2427d 4b2b8afc 6d25c446 58873604 930686b6 02f6dc86 500c0aa8"
+    "462510b 332288a 39bebf54 0c057455 71d2427d 4b2b8afc 6d25c446 58873604 930686b6 02f6dc86 500c0aa8 6d3368fa"
 ).split()
 RELEASES = {"082d2ce": FIXTURES, **{commit: FIXTURES / commit for commit in LATER_RELEASES}}
-# These releases recorded only their API and the formats that no earlier release had stored.
-PARTIAL = ["6d25c446", "58873604", "930686b6", "02f6dc86", "500c0aa8"]
+# These releases recorded at most their API and the formats that no earlier release had stored.
+PARTIAL = ["6d25c446", "58873604", "930686b6", "02f6dc86", "500c0aa8", "6d3368fa"]
+WITH_API = [release for release in RELEASES if release != "6d3368fa"]
 # These releases recorded shard boundaries, and saved states for each sampling order.
 WITH_ORDERS = ["082d2ce", "332288a", "39bebf54", "0c057455", "71d2427d", "4b2b8afc"]
 ORDERS = {
@@ -133,7 +134,7 @@ def parameters(function):
     }
 
 
-@pytest.mark.parametrize("release", RELEASES)
+@pytest.mark.parametrize("release", WITH_API)
 def test_signatures_are_backward_compatible(release):
     if release in all_since("332288a"):
         pytest.importorskip("torch")  # DataLoader requires PyTorch
@@ -159,7 +160,7 @@ def public_names(release):
     return [f"{owner}.{name}" for owner, names in owners.items() for name in names if not name.startswith("_")]
 
 
-@pytest.mark.parametrize("release", RELEASES)
+@pytest.mark.parametrize("release", WITH_API)
 def test_released_public_names_still_exist(release):
     assert set(released("names", release)) <= set(public_names(release))
 

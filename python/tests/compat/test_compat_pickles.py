@@ -38,7 +38,7 @@ NAMES = {
     "6d25c446": "auto auto-dataloader stateful resumed-stateful drop-bad dropped with-read-ahead".split(),
     "930686b6": "shared-list shared-slice shared-dict shared-dataloader recovering recovering-stateful".split(),
 }
-WITHOUT_PICKLES = ["02f6dc86", "500c0aa8"]  # these releases added no class that users pickle
+WITHOUT_PICKLES = ["02f6dc86", "500c0aa8", "6d3368fa"]  # these releases added no class that users pickle
 # The library that each pickle needs, if any.
 LIBRARIES = {
     **dict.fromkeys("list dataloader resumed-dataloader auto-dataloader stateful resumed-stateful".split(), "torch"),
