@@ -682,11 +682,17 @@ _LIGHTNING_CHECKS = Feature(
         Patch(
             "loops.optimization.automatic:_AutomaticOptimization",
             "run",
-            "self",
+            "self optimizer batch_idx kwargs",
             resumes.on_lightning_step,
             "It trains on the batch, so it is the last chance to stop a wrong resume.",
         ),
-        Patch("loops.optimization.manual:_ManualOptimization", "run", "self", resumes.on_lightning_step, "The same."),
+        Patch(
+            "loops.optimization.manual:_ManualOptimization",
+            "run",
+            "self kwargs",
+            resumes.on_lightning_step,
+            "The same.",
+        ),
     ],
     category=ResumeWarning,
 )

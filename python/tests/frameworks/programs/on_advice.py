@@ -520,7 +520,8 @@ def make_accelerator():
     import accelerate
 
     accelerator = accelerate.Accelerator(cpu=True)
-    accelerator.prepare(torch.optim.SGD([torch.ones(1, requires_grad=True)], 1))
+    model = torch.nn.Linear(1, 1)
+    accelerator.prepare(model, torch.optim.SGD(model.parameters(), 1))
     return accelerator
 
 

@@ -270,7 +270,6 @@ def prepare_moves_batches_to_device():
 
 def check(rank, world):
     if world == 1:
-        split_batches_is_allowed_on_one_rank()
         prepare_moves_batches_to_device()
         return
     warns_about_unsharded_sampler(rank)
@@ -286,4 +285,5 @@ def check(rank, world):
 write("documents", [{"input_ids": list(range(1, n))} for n in (4, 5, 3, 6, 4, 3)])
 for world in 1, 2:
     fork_ranks(check, world)
+fork_ranks(lambda rank, world: split_batches_is_allowed_on_one_rank(), 1)
 fork_ranks(lambda rank, world: fabric_tensor_parallel_ranks_get_all_rows(), 2)
