@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Generator, Iterator
+from collections.abc import Generator, Iterator
 from dataclasses import dataclass
 from functools import partial
 from itertools import repeat
@@ -25,8 +25,9 @@ from .._running.numbered.delivery import NumberedBatchIterator, deliver
 from .._running.numbered.epochs import EpochSamplers
 from .._running.numbered.lengths import LengthCheck
 from .._running.numbered.refusals import Refusal, check_dataset
+from .._running.numbered.sampler_copies import all_samplers
 from .._running.numbered.sharding import ShardingCheck
-from .._running.samplers import remaining_items
+from .._running.samplers import declared_rank, remaining_items
 from .._running.stats import should_print_stats
 from .._workers.inspection.init_generators import Reseeding
 from . import pacing
@@ -51,25 +52,34 @@ def batches(loader: TorchLoader, position: Position, start: int, count: int | No
     """Implement DataLoader.batches: yield `count` batches (unlimited if None), beginning with batch `start`."""
     _check_loader(loader, position)
     _check_request(loader, position)
-    epochs = EpochSamplers(loader._index_sampler, loader.dataset, seed)
+    changes = ChangeCheck(
+        lambda: EpochSamplers(loader._index_sampler, loader.dataset, seed),
+        prefetches=loader.num_workers > 0,
+        code_in_workers=partial(_code_in_workers, loader),
+    )
     rank, world_size = ranks.rank_and_world_size()
     times = position.times
-    sharding = ShardingCheck(epochs, loader.dataset, dataset_length(loader.dataset), (rank, world_size), times)
-    changes = ChangeCheck(epochs.change_detector(prefetches=loader.num_workers > 0), partial(_code_in_workers, loader))
+    place = declared_rank(all_samplers(loader._index_sampler), default=rank), world_size
+    sharding = ShardingCheck(loader.dataset, dataset_length(loader.dataset), place, times, is_numbered=True)
     shard = shard_key(loader, SamplerStack.of(loader), rank if loader.worker_init_fn else 0)
     lengths = LengthCheck(times, loader.dataset, seed, start)
-    sampled = times.time_sampler(epochs.batches(start, count, lengths, len, _index_batches))
-    places: deque[tuple[int, int]] = deque()  # the epoch of each undelivered batch, and its number in that epoch
-
-    def tasks() -> Iterator[BatchTask]:
-        for number, (epoch, number_in_epoch, indices) in enumerate(sampled, start):
-            sharding.note_batch(epoch, number_in_epoch, indices)
-            places.append((epoch, number_in_epoch))
-            # The key is the same as in an ordinary loop that calls set_epoch: see batch_seeds.py.
-            yield BatchTask(number, indices, fingerprint(indices), batch_key(seed, epoch, 0, shard, number_in_epoch))
-
     gpu = current_gpu()  # another thread may read the batches, and its current GPU would be 0
-    fetched = _fetch(loader, position, tasks(), seed, gpu, lambda: changes.note_batch(*places.popleft()))
+
+    def read(start: int, count: int | None) -> Generator[Collated, None, None]:
+        assert changes.samplers is not None
+        sampled = times.time_sampler(changes.samplers.batches(start, count, lengths, len, _index_batches))
+        undelivered: deque[tuple[int, int, Index]] = deque()
+
+        def tasks() -> Iterator[BatchTask]:
+            for number, (epoch, number_in_epoch, indices) in enumerate(sampled, start):
+                undelivered.append((epoch, number_in_epoch, indices))
+                # The key is the same as in an ordinary loop that calls set_epoch: see batch_seeds.py.
+                key = batch_key(seed, epoch, 0, shard, number_in_epoch)
+                yield BatchTask(number, indices, fingerprint(indices), key)
+
+        return _fetch(loader, position, tasks(), seed, gpu, undelivered, changes, sharding)
+
+    fetched = changes.follow(read, start, count)
     delivered = deliver(fetched, times, partial(_check_request, loader, position))
     return NumberedBatchIterator(delivered, position.lifetime, count, lengths)
 
@@ -124,9 +134,14 @@ def _fetch(
     tasks: Iterator[BatchTask],
     seed: int,
     gpu: int | None,
-    before_delivery: Callable[[], None],
+    undelivered: deque[tuple[int, int, Index]],
+    changes: ChangeCheck,
+    sharding: ShardingCheck,
 ) -> Generator[Collated, None, None]:
-    """Start the loader's workers, if any, and yield one batch per task."""
+    """Start the loader's workers, if any, and yield one batch per task.
+
+    For each task that was drawn, `undelivered` has the epoch, the batch's number in that epoch, and the indices.
+    """
     times = position.times
     times.runs_code = True
     position.save_check.note_numbered_batches()
@@ -142,13 +157,16 @@ def _fetch(
                 stats = partial(times.stats, pacing.advice_setup(loader, times.pacer.settings))
                 times.schedule_reports(position, stats_label(loader.dataset), ranks.rank_and_world_size()[0], stats)
             is_first = False
-            before_delivery()
+            epoch, number_in_epoch, indices = undelivered.popleft()
+            changes.note_batch(epoch, number_in_epoch)
             if result.skipped:
                 result = check_bad_rows(position, result)
             if result.failure is None:
                 batch = yield from retry(partial(fetcher.unpack, result))
             else:
                 batch = fetcher.unpack(result)  # raises the batch's error, which a retry would only repeat
+            if not sharding.is_done:
+                sharding.note_batch(epoch, number_in_epoch, indices, batch)
             yield batch
             del result, batch  # lets the batch buffer be reused
     finally:

@@ -98,6 +98,7 @@ starting.py      starts the workers
 dispatcher.py    distributes steps to the workers
 arguments.py     validates the constructor's arguments
 accumulation.py  validates the accumulation argument
+agreement.py     checks that the ranks divide the same data
 advice.py        warns about valid but surprising settings
 status.py        implements repr, stats and close
 stepper.py       is the interface that shardfeed.write uses

@@ -96,6 +96,12 @@ def _trainer_warnings(
         yield trainers.ignored_sampler_warning(trainer)
 
 
+def warns_of_unsharded_sampler(reader: Reader, sampler: OwnSampler, prepared: bool) -> bool:
+    """Report whether check_first_batch warns that the ranks read the same rows."""
+    is_in_framework = prepared or trainers.calling_trainer() is not None
+    return is_in_framework and bool(_unsharded_sampler_warning(sampler, reader.table["rows"], reader.place.world_size))
+
+
 def _unsharded_sampler_warning(sampler: OwnSampler, rows: int, world_size: int) -> str:
     """Return a warning if a custom sampler does not appear to shard the dataset across ranks, or "" otherwise."""
     indices_per_rank, batch_size = sampler.estimate_indices()

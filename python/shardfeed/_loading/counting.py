@@ -161,7 +161,7 @@ class Count:
         return bool(saved_sizes == current_sizes)
 
     def _check_not_behind(self, state: dict[str, Any], epoch: int, batch: int, epoch_length: int) -> None:
-        """Refuse a resume position (epoch, batch) that is further behind the saved state than prefetching can explain."""
+        """Refuse a position (epoch, batch) that is further behind the saved state than prefetching can explain."""
         repeated = (state["epoch"] - epoch) * epoch_length + state["batch"] - batch
         if repeated > _READ_AHEAD:
             message = (

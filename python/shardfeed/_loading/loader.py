@@ -27,7 +27,7 @@ from .._base.warning import ResumeWarning, warn
 from .._pace.pacer import size_from_env
 from .._base.system import require_unix
 from . import accumulation as accumulating
-from . import advice, arguments, counting, iteration, numbered, states, status
+from . import advice, agreement, arguments, counting, iteration, numbered, states, status
 from .._running.detection import is_evaluating
 from .._running.lifetime import ClosableIterator
 from .._running.numbered.delivery import parse_batch_range
@@ -115,8 +115,8 @@ class Loader:
         worker_init_fn, multiprocessing_context: As in DataLoader.
         timeout: The seconds to wait for a batch, or for a store while the data opens. Above 300,
             it is also how long an outage of the store may last. 0 sets no limit of its own.
-        persistent_workers: False starts new workers for each pass, which see changes to
-            the Dataset.
+        persistent_workers: False starts new workers for each pass. Otherwise, they are replaced only
+            if an attribute of the Dataset, transform or collator has changed.
         image_crop: "center" or "random". With image_size, "random" scales a random part
             of each image, as torchvision's RandomResizedCrop does.
         image_flip: Random horizontal flip. The flips, and the random
@@ -166,6 +166,8 @@ class Loader:
     _skipped = False  # whether such a program has moved the start of the next pass
     _informed = False  # whether a state was loaded, or the program was warned that there is none
     _offered: Optional[Mapping[str, Any]] = None  # a Stream's state from the checkpoint of a framework, until it is used
+    _key_among_ranks: Optional[str] = None  # see agreement.py; None once the ranks have been compared
+    _sharding: Any = None  # the latest check of a custom sampler's first batches
     _warned_of_one_state = False  # in a distributed checkpoint
 
     @arguments.record_keywords
@@ -288,6 +290,8 @@ class Loader:
         context = arguments.start_method(multiprocessing_context)
         self._reader = Reader(source, request, ranks, self._tensors, timeout)
         self._times = Times()
+        if self._own is None:
+            self._key_among_ranks = agreement.new_key(world_size)
         if source.is_stream:
             self._workers = Workers(1 if auto else num_workers, context, worker_init_fn, bool(persistent_workers))
         self._runner = None
@@ -529,13 +533,16 @@ class Loader:
         return iteration.Start(epoch, skip, steps, active, claim)
 
     def _locate_for_reading(self) -> None:
-        """Find the rank again, and warn if it may be the wrong one for sharding."""
+        """Find the rank again, warn if it may be the wrong one for sharding, and compare the settings with other ranks."""
         self._locate()
         if self._own is not None:
             return
         if not self._reader.place.known:
             warn_if_multiprocess_launch()
         self._reader.ranks.warn_if_model_parallel()
+        if self._key_among_ranks is not None and self._reader.place.world_size > 1:
+            agreement.check(self._key_among_ranks, self._reader)
+            self._key_among_ranks = None
 
     def _keeps_position(self) -> bool:
         """Report whether an epoch continues where the previous one ended, as with a mixture or a Stream."""
@@ -572,7 +579,18 @@ class Loader:
             batches = reader.read_batches(steps)
         else:
             batches = reader.batches(epoch, skip, reads_ahead)
-        return batches, lookahead.next_is_ready
+        return agreement.compare_with_ranks(batches, self._sharding_check()), lookahead.next_is_ready
+
+    def _sharding_check(self) -> Any:
+        """Return a check that the custom sampler divides the rows among the ranks, or None if none is needed."""
+        reader = self._reader
+        if self._own is None or reader.place.world_size == 1 or is_evaluating():
+            return None
+        if self._sharding is not None and self._sharding.is_done:
+            return None
+        if not advice.warns_of_unsharded_sampler(reader, self._own, self._prepared):
+            self._sharding = agreement.sharding_check(reader, self._own, self._times, is_numbered=False)
+        return self._sharding
 
     def _batch_finisher(self) -> Optional[Callable[[Any], Any]]:
         """Return a function that does what is left to do to a batch in the loop's thread, or None if nothing is."""
@@ -845,6 +863,7 @@ class Loader:
         other._position, other._own = Position(), self._own and self._own.with_fixed_order()
         other._reader.request = {**self._reader.request, "Order": "sequential"}
         other._reader.adopted = None
+        other._key_among_ranks = None
         return other
 
     def _locate(self) -> None:
@@ -873,4 +892,4 @@ class Loader:
     def __getstate__(self) -> Dict[str, Any]:
         """Return the options and the position. The copy starts its processes when it is used."""
         copies = {"_reader": copy(self._reader), "_runner": copy(self._runner), "_position": self._position.copy(self._reader)}
-        return {**vars(self), **copies, "_count": copy(self._count), "_times": Times()}
+        return {**vars(self), **copies, "_count": copy(self._count), "_times": Times(), "_sharding": None}

@@ -20,12 +20,12 @@ from .._running.numbered.delivery import NumberedBatchIterator, deliver
 from .._running.numbered.epochs import EpochSamplers
 from .._running.numbered.lengths import LengthCheck
 from .._running.numbered.refusals import Refusal, check_dataset
-from .._running.numbered.sharding import ShardingCheck
 from .._running.stats import Times, should_print_stats
 from . import status
+from .agreement import compare_with_ranks, sharding_check
 from .position import Position
 from .reader import Reader, has_streams
-from .runner import Runner
+from .runner import Runner, code_by_name
 from .sampler import OwnSampler
 
 _Item = TypeVar("_Item")
@@ -55,30 +55,35 @@ def batches(parts: LoaderParts, start: int, count: int | None) -> ClosableIterat
     source = reader.source
     paths = [] if source.files is None else [leaf.path for leaf in source.files.leaves()]
     lengths = LengthCheck(times, source.dataset, reader.request["Seed"], start, paths)
-    if parts.sampler is None:
-        lengths.check(reader.table["batches"], rows=None if source.data is None else len(source.data))
-    sampler_watch = None
-    if parts.sampler is not None:
-        epochs = parts.sampler.per_epoch_samplers(source.dataset, reader.request["Seed"])
-        sampler_watch = epochs.change_detector(prefetches=runner is None or runner.uses_workers())
-        steps = times.time_sampler(_custom_sampler_steps(parts, parts.sampler, epochs, start, count, lengths))
-        read = reader.read_batches(steps) if runner is None else runner.batches(reader, 0, steps, times)
-    elif runner is not None:
-        read = runner.batches(reader, 0, _chain_epochs(reader.steps, reader.table["batches"], start, count), times)
-    else:
-        read = _chain_epochs(reader.batches, reader.table["batches"], start, count)
-    changes = ChangeCheck(sampler_watch, partial(_code_in_workers, reader, runner))
-    ready = _move_and_collate(parts, read, changes, next_is_ready=(runner or reader).has_batch)
+    sampler = parts.sampler
+    changes = ChangeCheck(
+        lambda: None if sampler is None else sampler.per_epoch_samplers(source.dataset, reader.request["Seed"]),
+        prefetches=runner is None or runner.uses_workers(),
+        code_in_workers=partial(_code_in_workers, reader, runner),
+    )
+    sharding = None if sampler is None else sharding_check(reader, sampler, times, is_numbered=True)
+
+    def read(start: int, count: int | None) -> Generator[Any, None, None]:
+        if sampler is not None and changes.samplers is not None:
+            steps = times.time_sampler(_custom_sampler_steps(reader, sampler, changes.samplers, start, count, lengths))
+            raw = reader.read_batches(steps) if runner is None else runner.batches(reader, 0, steps, times)
+        else:
+            epoch_length = reader.table["batches"]
+            lengths.check(epoch_length, rows=None if source.data is None else len(source.data))
+            if runner is None:
+                raw = _chain_epochs(reader.batches, epoch_length, start, count)
+            else:
+                raw = runner.batches(reader, 0, _chain_epochs(reader.steps, epoch_length, start, count), times)
+        return _move_and_collate(parts, compare_with_ranks(raw, sharding), changes, (runner or reader).has_batch)
+
+    ready = changes.follow(read, start, count)
     return NumberedBatchIterator(
         deliver(ready, times, partial(_check_can_read_batch, parts, runner)), reader.lifetime, count, lengths
     )
 
 
 def _code_in_workers(reader: Reader, runner: Runner | None) -> dict[str, object]:
-    if runner is None or not runner.uses_workers():
-        return {}
-    source = reader.source
-    return {"dataset": source.data, "transform": source.transform, "collator": source.collator}
+    return code_by_name(reader.source) if runner is not None and runner.uses_workers() else {}
 
 
 def _check_data(reader: Reader) -> None:
@@ -129,12 +134,9 @@ def _chain_epochs(
 
 
 def _custom_sampler_steps(
-    parts: LoaderParts, wrapper: OwnSampler, epochs: EpochSamplers, start: int, count: int | None, lengths: LengthCheck
+    reader: Reader, wrapper: OwnSampler, epochs: EpochSamplers, start: int, count: int | None, lengths: LengthCheck
 ) -> Iterator[Step]:
     """Return a custom sampler's row indices for `count` batches, starting at batch number `start`."""
-    reader = parts.reader
-    place = reader.place.rank, reader.place.world_size
-    sharding = ShardingCheck(epochs, reader.source.dataset, reader.table["rows"], place, parts.times)
     rows_if_skip_bad = reader.table["rows"] if reader.source.skip_bad else 0
     numbered = epochs.batches(
         start,
@@ -143,13 +145,7 @@ def _custom_sampler_steps(
         length_of=lambda sampler: wrapper.with_sampler(sampler).batch_count(),
         batches_of=lambda sampler, epoch: wrapper.with_sampler(sampler).steps(epoch, rows_if_skip_bad),
     )
-
-    def checked_steps() -> Iterator[Step]:
-        for epoch, number, step in numbered:
-            sharding.note_batch(epoch, number, step.samples)
-            yield step
-
-    return checked_steps()
+    return (step for _, _, step in numbered)
 
 
 def _move_and_collate(
@@ -165,9 +161,9 @@ def _move_and_collate(
             if type(batch) is Interruption:
                 yield batch
                 continue
+            changes.note_batch(step.epoch, step.number)
             parts.note_step(step)
             parts.position.numbered_batches += is_training
-            changes.note_batch(step.epoch, step.number)
             if times.batches == 0 and should_print_stats():
                 stats = partial(status.collect_stats, reader, parts.runner, times)
                 times.schedule_reports(parts.position, status.display_name(reader), reader.place.rank, stats)

@@ -57,6 +57,7 @@ class Reader:
     table: TableInfo  # the process's description of the data: see Go's feed.Table
     # The cursor that is sent to each new process, to restore the run's history. None if there is no history.
     adopted: dict[str, Any] | None = None
+    initial_order = ""  # table["order"] before any state was loaded
     _bookmarks: Bookmarks | None = None  # None unless the data has Streams
     _is_new = True  # true until the current process begins an iteration over Streams
     # Without workers, a LocalJobRunner runs the Stream transforms in this process, one per reader process. This list
@@ -175,6 +176,7 @@ class Reader:
             files.remember(iter(feed.table.pop("snapshots")))
         self.feed = feed
         self.table = cast(TableInfo, feed.table)
+        self.initial_order = self.table["order"]
         self._ahead = None
         self._close = weakref.finalize(self, feed.close)  # stops the process when called, or when self is collected
         # Register what Loader.close must release.

@@ -29,7 +29,7 @@ from .._random.seeds import like_a_worker
 from .._running.stats import Times
 from .._transforms.batches.batch_spec import BatchSpec
 from .._transforms.batches.builder import BatchBuilder, Result
-from .._transforms.state_checks import epochs
+from .._transforms.state_checks.epochs import StaleCopyDetector
 from .._transforms.state_checks.stateful import Finding
 from .._workers.inspection import generators, init_generators
 from .._workers.inspection.init_generators import Reseeding
@@ -66,11 +66,11 @@ class Runner:
     overlaps = False  # the overlap_epochs option: prefetch the next epoch before this one ends
     _reseeds_each_batch = False  # whether generators from worker_init_fn are seeded for each batch even without "auto"
     finding = Finding()  # the strongest evidence so far that the transform is stateful
-    # Detects changes to epoch attributes that persistent workers cannot see.
-    _epochs: epochs.StaleCopyDetector | None = None
+    _epochs: StaleCopyDetector | None = None  # detects the changes that persistent workers have missed
     _latest: weakref.ref[Pool] | None = None  # the workers of the latest iteration
     _warned: frozenset[str] = frozenset()  # the warning templates already used
     _resumed_at = ""  # where this iteration resumes a run, such as "2 50" for batch 50 of epoch 2; it seeds new workers
+    _is_restart = False  # whether _resumed_at marks a restart of outdated workers instead of a resume
 
     def __init__(
         self,
@@ -122,6 +122,7 @@ class Runner:
         resumes_later_epoch = is_loaded and epoch > 0
         takes_over = skip > 0 or (resumes_later_epoch and self._persistent)
         self._resumed_at = f"{epoch} {skip}" if takes_over else ""
+        self._is_restart = False
 
     def batches(
         self, reader: Reader, epoch: int, steps: Iterator[Step], times: Times
@@ -193,8 +194,11 @@ class Runner:
         """Build the batches in workers, starting them if necessary. Fall back to this process if they cannot start."""
         dispatcher = self._reusable_dispatcher(feed, spec.source)
         reuses_workers = dispatcher is not None and bool(dispatcher.pool.workers)
-        if reuses_workers:
-            self._warn_if_epoch_is_stale()
+        if reuses_workers and self._epochs is not None and self._epochs.missed_change():
+            # Dropping the old workers stops them, unless an enclosing loop still uses them.
+            dispatcher, reuses_workers = None, False
+            if not self._resumed_at:  # the new workers must not repeat the old ones' random numbers
+                self._resumed_at, self._is_restart = f"{spec.epoch} 0", True
         keep_workers = False  # after an error, even persistent workers are stopped
         try:
             if not reuses_workers:
@@ -237,11 +241,6 @@ class Runner:
         dispatcher, old_feed, old_source = self._running
         return dispatcher if (old_feed, old_source) == (feed, source) else None
 
-    def _warn_if_epoch_is_stale(self) -> None:
-        """Warn if an epoch attribute in user code has changed, since persistent workers still have the old value."""
-        if self._epochs is not None and (changed := self._epochs.changed_class_name()):
-            self._warn_once(epochs.WARNING, changed)
-
     def _start_workers(self, spec: BatchSpec, feed: Feed, reader: Reader, pacer: Pacer) -> Dispatcher | None:
         """Configure the worker count and seeding, and start the workers. Return None to fall back to this process."""
         self._running = None  # forget any earlier persistent workers
@@ -257,7 +256,7 @@ class Runner:
         """Register new workers for shutdown by Loader.close and, if they are persistent, for reuse in later epochs."""
         reader.lifetime.register(dispatcher.pool, Pool.abort, Pool.wake)
         self._running = (dispatcher, feed, source) if self._persistent else None
-        self._epochs = epochs.StaleCopyDetector.watch_set_epoch_objects(source) if self._persistent else None
+        self._epochs = StaleCopyDetector.watch_code(partial(code_by_name, source)) if self._persistent else None
 
     def _pacer_settings(self, reader: Reader) -> Settings:
         """Return the autotuning settings: the initial worker count and prefetch depth, and whether each may grow."""
@@ -309,7 +308,7 @@ class Runner:
         """Warn if building a batch has shown that the user's code is not reproducible."""
         if result.unseeded:  # the code uses a random number generator of its own
             self._warn_once(generators.WARNING, result.unseeded)
-        if result.used_new_seeds:  # it uses a generator that had to be reseeded after a resume
+        if result.used_new_seeds and not self._is_restart:  # it uses a generator that a resume had to reseed
             self._warn_once("%s", init_generators.WARNING)
         self.finding = max(self.finding, result.finding)
         if self.finding.is_certain and not self.is_for_write:  # write has its own warning about stateful transforms
@@ -322,6 +321,11 @@ class Runner:
         if template not in self._warned:
             self._warned |= {template}
             warn(template % subject)
+
+
+def code_by_name(source: Source) -> dict[str, object]:
+    """Return the user's objects that workers copy."""
+    return {"dataset": source.data, "transform": source.transform, "collator": source.collator}
 
 
 def _prescan_monkey_patches(spec: BatchSpec) -> None:

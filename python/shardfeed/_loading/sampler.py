@@ -22,8 +22,8 @@ from .._batches.step import Step
 from .._data.bad_rows import ALL, Allowed
 from .._random.states import keeping_cuda_states
 from .._running.numbered.epochs import EpochSamplers
-from .._running.numbered.sampler_copies import is_standard
-from .._running.samplers import SampledRows, has_rank_attribute, known_rows, nested_samplers
+from .._running.numbered.sampler_copies import all_samplers, is_standard
+from .._running.samplers import SampledRows, declared_rank, has_rank_attribute, known_rows, nested_samplers
 
 _MAX_NESTED = 16  # the maximum number of nested samplers to inspect
 
@@ -208,6 +208,10 @@ class OwnSampler:
     def is_distributed_sampler(self) -> bool:
         """Report whether the order comes from an unmodified DistributedSampler."""
         return self.epoch_attribute() is not None and all(map(is_standard, self._nested_samplers()))
+
+    def declared_rank(self, default: int) -> int:
+        """Return the rank attribute of the sampler or of one that it wraps, or `default` if there is none."""
+        return declared_rank(all_samplers(self._sampler), default)
 
     def appears_sharded(self) -> bool:
         """Report whether the sampler, or one that it wraps, appears to shard the data across ranks."""

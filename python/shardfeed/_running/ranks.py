@@ -62,7 +62,7 @@ class Ranks:
         elif (detected := self._detect()) is not None:
             detected_rank, detected_size = detected
             place = self._apply_defaults(detected_rank, detected_size, known=True)
-        elif self._has_argument() and self._last is not None:
+        elif self.has_argument() and self._last is not None:
             place = self._last  # the process group that supplied the omitted value may have been destroyed
         else:
             # Nothing was detected, so assume a single process. That is only a guess unless world_size was passed.
@@ -88,7 +88,8 @@ class Ranks:
                 "the position, load this Loader's state_dict() into each new Loader."
             )
 
-    def _has_argument(self) -> bool:
+    def has_argument(self) -> bool:
+        """Report whether the program has passed a rank, a world size or a mesh."""
         return self._rank is not None or self._world_size is not None
 
     def _apply_defaults(self, default_rank: int, default_world_size: int, known: bool) -> Place:
@@ -107,7 +108,7 @@ class Ranks:
         global_place = detection.torch_rank_and_size()
         if global_place is None:
             return detection.jax_rank_and_size() or detection.torchrun_rank_and_size()
-        if self._has_argument():
+        if self.has_argument():
             return global_place
         # With no arguments, prefer a framework's data-parallel rank to the global one.
         data_parallel = self.of_strategy or detection.accelerate_rank_and_size() or detection.fabric_rank_and_size()
@@ -115,7 +116,7 @@ class Ranks:
 
     def warn_if_model_parallel(self) -> None:
         """Warn once if every process reads different rows, although the program may be using model parallelism."""
-        if self._has_warned or self._has_argument():
+        if self._has_warned or self.has_argument():
             return
         if found := detection.model_parallel_framework(self.find().world_size):
             framework, groups = found

@@ -16,10 +16,11 @@ values/        decodes images for a transform, and preserves the stored types of
 packing/       converts a transform's output rows to the columns that Go packs into sequences
 state_checks/  detects state in the user's code
 
-A batch must not depend on which worker builds it. User code can break this rule in three ways, and each causes a
-warning: a private random number generator (_workers/inspection/generators.py), a set_epoch call that persistent workers
-miss (state_checks/epochs.py), and a stateful transform (state_checks/stateful.py). These checks never call the user's
-code. They only inspect its objects, which _workers/inspection/reach.py finds, before and after the real calls.
+A batch must not depend on which worker builds it. Two kinds of user code break this rule, and cause a warning: a
+private random number generator (_workers/inspection/generators.py), and a stateful transform
+(state_checks/stateful.py). A change that workers have missed restarts them (state_checks/epochs.py). These checks never
+call the user's code. They only inspect its objects, which _workers/inspection/reach.py finds, before and after the real
+calls.
 
 The user's code runs once per row, with the exceptions listed in docs/guides/transforms.md. For example, a Stream's
 output columns are detected by calling its transform in a throwaway process (streams/stream_trials.py).

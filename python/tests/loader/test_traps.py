@@ -271,19 +271,17 @@ def epochs_seen_by_dataset(frames, wrap=lambda data: data, calls=True, **options
     return [frames.set_epoch(epoch * calls) or max(loader) for epoch in range(3)]
 
 
-def test_dataset_set_epoch_warns_with_persistent_workers():
+def test_dataset_set_epoch_reaches_persistent_workers():
     subset = functools.partial(pytest.importorskip("torch.utils.data").Subset, indices=range(4))
-    for wrap in lambda data: data, subset:
-        with warns_once("Frames.set_epoch", "persistent_workers=False"):
-            epochs_seen_by_dataset(Frames(), wrap)
     with does_not_warn():
+        assert epochs_seen_by_dataset(Frames()) == epochs_seen_by_dataset(Frames(), subset) == [0, 1, 2]
         assert epochs_seen_by_dataset(Frames(), persistent_workers=False) == [0, 1, 2]
         assert epochs_seen_by_dataset(Frames(), num_workers=0) == [0, 1, 2]
         assert epochs_seen_by_dataset(Frames(shared=True)) == [0, 1, 2]
         assert epochs_seen_by_dataset(Frames(), calls=False) == [0, 0, 0]
 
 
-def test_set_epoch_on_nested_or_class_attribute_warns():
+def test_set_epoch_on_nested_or_class_attribute_reaches_workers():
     class EpochInNestedObject(Frames):
         def __init__(self):
             self.epoch = Frames()
@@ -301,8 +299,7 @@ def test_set_epoch_on_nested_or_class_attribute_warns():
             EpochInClassAttribute.epoch = epoch
 
     for kind in EpochInNestedObject, EpochInClassAttribute:
-        with warns_once("persistent_workers=False"):
-            epochs_seen_by_dataset(kind())
+        assert epochs_seen_by_dataset(kind()) == [0, 1, 2]
 
 
 @pytest.mark.parametrize("collect", [list, iter, set, np.array])

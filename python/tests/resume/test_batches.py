@@ -17,7 +17,6 @@ from augmented_rows import ByEpoch, Rows, as_rank, to_lists, row_indices, seed_g
 from shardfeed import DataLoader, Loader, ResumeWarning
 from shardfeed._random.states import get_states
 from torch.utils import data
-from warned import warns_once
 
 pytestmark = pytest.mark.filterwarnings("error::UserWarning:test_.*")
 both_loaders = pytest.mark.parametrize("cls", [DataLoader, Loader])
@@ -380,18 +379,6 @@ def test_rejects_unsupported_loader_options(table, tmp_path):
 
 
 @both_loaders
-def test_warns_once_if_data_is_not_sharded_across_ranks(cls):
-    with as_rank(1, 2):
-        for sampler in data.SequentialSampler(range(40)), data.RandomSampler(range(40), num_samples=20):
-            with make_loader(cls, Rows(40), sampler=sampler) as loader, warns_once("No sampler divides the data"):
-                next(seeded_batches(loader))
-                next(seeded_batches(loader))
-        for sampler in data.DistributedSampler(range(40)), data.SubsetRandomSampler(range(1, 40, 2)):
-            with make_loader(cls, Rows(40), sampler=sampler) as loader:
-                next(seeded_batches(loader))
-
-
-@both_loaders
 def test_state_dict_warns_if_only_batches_was_used(cls):
     with make_loader(cls, Rows(9)) as loader:
         loader.state_dict()
@@ -410,7 +397,7 @@ def test_file_loader_seeds_collate_fn(table):
 
 
 def test_unsharded_ranks_share_seeds_without_worker_init_fn():
-    with as_rank(1, 2), pytest.warns(match="No sampler divides"):
+    with as_rank(1, 2):
         plain = next(seeded_batches(make_loader(DataLoader, Rows(11), shuffle=True), 9)).tolist()
         with_init = next(seeded_batches(make_loader(DataLoader, Rows(11), shuffle=True, worker_init_fn=id), 9)).tolist()
     assert plain == GOLDEN[DataLoader, "shuffle"] != with_init

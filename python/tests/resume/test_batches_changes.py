@@ -1,6 +1,7 @@
-"""batches() warns about a change between epochs only if it cannot apply that change."""
+"""batches() and a Loader's workers follow changes between epochs, and batches() refuses a changed length."""
 
 import gc
+import os
 import random
 import weakref
 from concurrent.futures import ThreadPoolExecutor
@@ -12,7 +13,7 @@ import pytest
 
 torch = pytest.importorskip("torch")
 from augmented_rows import ByEpoch, to_lists
-from shardfeed import DataLoader, Loader, ResumeWarning, shared
+from shardfeed import DataLoader, Loader, shared
 from warned import does_not_warn, warns_once
 
 STEPS = 3
@@ -62,13 +63,42 @@ def train(loader, before_epoch, call_per_epoch=False):
 
 @both_loaders
 @pytest.mark.parametrize("part", ["dataset", "transform", "collator"])
-def test_change_invisible_to_workers_is_reported(cls, part):
+def test_workers_are_restarted_after_a_change(cls, part):
     data, collator = ScaledDataset(), Scale()
     owner = {"dataset": data, "transform": data.transforms[0], "collator": collator}[part]
     name = "offset" if part == "dataset" else "factor"
-    with cls(data, 4, collate_fn=collator, num_workers=1) as loader:
-        with pytest.raises(ResumeWarning, match=f"{name}.*once for each epoch"):
-            train(loader, lambda epoch: setattr(owner, name, epoch + 1))
+    expected = [[row + n if name == "offset" else row * n for row in range(4)] for n in (1, 2, 3)]
+    with cls(data, 4, shuffle=False, collate_fn=collator, num_workers=1) as loader, does_not_warn():
+        assert train(loader, lambda epoch: setattr(owner, name, epoch + 1)) == expected
+        assert loader.stats()["batches"] == 3 * STEPS
+
+
+def test_persistent_workers_are_restarted_only_after_a_change():
+    class Pids(ScaledDataset):
+        def __getitem__(self, row):
+            return self.offset, os.getpid()
+
+    data, seen = Pids(), []
+    with Loader(data, 12, num_workers=1, collate_fn=max, overlap_epochs=True) as loader, does_not_warn():
+        for data.offset in 0, 0, 5, 5:
+            seen += loader
+        offsets, pids = zip(*seen)
+        assert offsets == (0, 0, 5, 5)
+        assert pids[0] == pids[1] != pids[2] == pids[3]
+        with pytest.raises(ProcessLookupError):
+            os.kill(pids[0], 0)
+
+
+@both_loaders
+def test_change_after_the_first_batch_of_an_epoch_applies_with_a_warning(cls, monkeypatch):
+    monkeypatch.delenv("SHARDFEED_STRICT_RESUME")
+    data = ScaledDataset()
+    with cls(data, 4, shuffle=False, num_workers=1) as loader:
+        batches = seeded_batches(loader, 0, 2 * STEPS)
+        list(islice(batches, STEPS + 1))
+        data.offset = 100
+        with warns_once("changed dataset.offset after an epoch's first batch"):
+            assert to_lists(batches) == [[104, 105, 106, 107], [108, 109, 110, 111]]
 
 
 @both_loaders
@@ -82,7 +112,7 @@ def test_changes_apply_without_workers_or_with_call_per_epoch(cls, workers, call
 
 @both_loaders
 @pytest.mark.parametrize("in_place, workers", [(False, 0), (True, 1)])
-def test_new_sampler_weights_are_reported(cls, in_place, workers):
+def test_new_sampler_weights_apply(cls, in_place, workers):
     weights = torch.eye(12).double()
     sampler = torch.utils.data.WeightedRandomSampler(weights[0].clone(), 12)
 
@@ -90,9 +120,7 @@ def test_new_sampler_weights_are_reported(cls, in_place, workers):
         sampler.weights = sampler.weights.copy_(weights[epoch]) if in_place else weights[epoch]
 
     loader = cls(ScaledDataset(), 4, sampler=sampler, num_workers=workers)
-    with pytest.raises(ResumeWarning, match="weights"):
-        train(loader, reweight)
-    assert train(loader, reweight, call_per_epoch=True) == [[0] * 4, [1] * 4, [2] * 4]
+    assert train(loader, reweight) == train(loader, reweight, call_per_epoch=True) == [[0] * 4, [1] * 4, [2] * 4]
 
 
 @both_loaders
@@ -110,18 +138,28 @@ def test_set_epoch_reverted_changes_and_caches_do_not_warn(cls):
 
 
 @both_loaders
-def test_possibly_harmless_change_only_warns_in_strict_mode(cls):
+def test_irrelevant_change_does_not_affect_the_batches(cls):
     data = ScaledDataset()
-    with cls(data, 4, num_workers=1) as loader, warns_once("note", "appears to have changed"):
-        train(loader, lambda epoch: setattr(data, "note", str(epoch)))
+    with cls(data, 4, num_workers=1) as loader, does_not_warn():
+        assert train(loader, lambda epoch: setattr(data, "note", str(epoch))) == train(loader, lambda epoch: None)
 
 
 @both_loaders
-def test_dataset_growth_between_calls_is_reported(cls):
+def test_dataset_growth_between_calls_is_refused(cls):
     data = ScaledDataset()
     loader = cls(data, 4, sampler=torch.utils.data.SequentialSampler(data), num_workers=0)
-    with pytest.raises(ResumeWarning, match="length has changed.*state_dict"):
+    with pytest.raises(ValueError, match="length has changed.*state_dict.*pass start=0"):
         train(loader, lambda epoch: setattr(data, "count", 12 + 4 * epoch), call_per_epoch=True)
+    assert sum(to_lists(seeded_batches(loader, 0, 4)), []) == list(range(16))
+
+
+@both_loaders
+def test_length_may_change_if_each_call_reads_one_whole_epoch(cls):
+    data = ScaledDataset()
+    loader = cls(data, 4, num_workers=0)
+    for epoch, data.count in enumerate([12, 20, 19, 8]):
+        batches = seeded_batches(loader, epoch * len(loader), (epoch + 1) * len(loader))
+        assert sorted(sum(to_lists(batches), [])) == list(range(data.count))
 
 
 @both_loaders
@@ -195,8 +233,8 @@ class Resize(torch.nn.Module):
 def test_changed_slots_and_private_attributes_are_detected(transform):
     data = ScaledDataset()
     data.transforms = [transform]
-    with DataLoader(data, 4, num_workers=1) as loader, pytest.raises(ResumeWarning, match="_size"):
-        train(loader, lambda epoch: setattr(transform, "_size", epoch))
+    with DataLoader(data, 4, num_workers=1) as loader:
+        assert train(loader, lambda epoch: setattr(transform, "_size", epoch)) == [[0] * 4, [1] * 4, [2] * 4]
 
 
 def test_in_place_shuffle_in_set_epoch_does_not_warn():
@@ -227,13 +265,17 @@ def test_generators_inside_a_wrapper_do_not_change_the_order():
 
 
 def test_appended_lambda_is_not_mistaken_for_a_cache():
-    data = ScaledDataset()
+    class Chain(ScaledDataset):
+        def __getitem__(self, row):
+            return sum(transform(1) for transform in self.transforms)
+
+    data = Chain()
 
     def extend(epoch):
-        data.transforms.append(lambda value: value + 1)
+        data.transforms.append(lambda value: value)
 
-    with DataLoader(data, 4, num_workers=1) as loader, pytest.raises(ResumeWarning, match="transforms"):
-        train(loader, extend)
+    with DataLoader(data, 4, num_workers=1) as loader:
+        assert train(loader, extend) == [[2] * 4, [3] * 4, [4] * 4]
 
 
 class AllRows(torch.utils.data.SequentialSampler):
@@ -245,7 +287,7 @@ class AllRows(torch.utils.data.SequentialSampler):
 @pytest.mark.parametrize("has_sampler", [False, True])
 @pytest.mark.parametrize("is_new_loader", [False, True])
 @pytest.mark.parametrize("rows", [4, 20])  # with 4 rows, the second call is empty
-def test_changed_length_is_reported(cls, has_sampler, is_new_loader, rows):
+def test_changed_length_is_refused(cls, has_sampler, is_new_loader, rows):
     data = ScaledDataset()
     options = {"num_workers": 0, "sampler": AllRows(data) if has_sampler else None}
     loader = cls(data, 4, **options)
@@ -253,34 +295,34 @@ def test_changed_length_is_reported(cls, has_sampler, is_new_loader, rows):
     data.count = rows
     if is_new_loader:
         loader = cls(data, 4, **options)
-    with pytest.raises(ResumeWarning, match=f"changed from (12 to {rows} rows|3 to {rows // 4} batches)"):
+    with pytest.raises(ValueError, match=f"changed from (12 to {rows} rows|3 to {rows // 4} batches)"):
         list(seeded_batches(loader, STEPS, 2 * rows // 4))
 
 
 @both_loaders
 @pytest.mark.parametrize("make_data", [ScaledDataset, lambda: list(range(12))])
-def test_new_subset_after_an_unfinished_call_is_reported(cls, make_data):
+def test_new_subset_after_an_unfinished_call_is_refused(cls, make_data):
     data = make_data()
     list(islice(seeded_batches(cls(data, 2, num_workers=0), 0, None), 6))
-    with pytest.raises(ResumeWarning, match="length has changed"):
+    with pytest.raises(ValueError, match="length has changed"):
         seeded_batches(cls(torch.utils.data.Subset(data, range(10)), 2, num_workers=0), 6)
 
 
 @both_loaders
-def test_pruning_under_a_distributed_sampler_is_reported(cls):
+def test_pruning_under_a_distributed_sampler_is_refused(cls):
     data = ScaledDataset()
     loader = cls(data, 2, sampler=torch.utils.data.DistributedSampler(data, 1, 0), num_workers=0)
     list(seeded_batches(loader, 0, 6))
     data.count = 8
-    with pytest.raises(ResumeWarning, match="changed from 12 to 8 rows"):
+    with pytest.raises(ValueError, match="changed from 12 to 8 rows"):
         list(seeded_batches(loader, 6, 12))
 
 
-def test_added_file_is_reported(tmp_path):
+def test_added_file_is_refused(tmp_path):
     np.savez(tmp_path / "a.npz", id=np.arange(12))
     list(Loader(f"{tmp_path}/*.npz", 4).batches(0, 3))
     np.savez(tmp_path / "b.npz", id=np.arange(4))
-    with pytest.raises(ResumeWarning, match="from 3 to 4 batches"):
+    with pytest.raises(ValueError, match="from 3 to 4 batches"):
         Loader(f"{tmp_path}/*.npz", 4).batches(3, 8)
 
 
@@ -308,7 +350,7 @@ def test_unrelated_list_at_the_same_address_may_differ_in_length():
     with does_not_warn():
         list(DataLoader(rows, 4).batches(3, 5, seed=0))
     del rows[::2]
-    with pytest.raises(ResumeWarning, match="from 5 to 3 batches"):
+    with pytest.raises(ValueError, match="from 5 to 3 batches"):
         DataLoader(rows, 4).batches(5, 6, seed=0)
 
 
@@ -333,7 +375,7 @@ class Labels:
 
 
 @both_loaders
-def test_shared_items_are_reported_only_if_replaced(cls):
+def test_replaced_shared_items_reach_the_workers(cls):
     def items(first):
         return shared([{"label": list(range(first, 128)), "tags": {1}, "mask": np.ones(5000)} for _ in range(12)])
 
@@ -341,14 +383,14 @@ def test_shared_items_are_reported_only_if_replaced(cls):
     with cls(data, 4, num_workers=1) as loader:
         with does_not_warn():
             train(loader, lambda epoch: None)
-        with pytest.raises(ResumeWarning, match="label"):
-            train(loader, lambda epoch: data.table.update(label=items(epoch)))
+        firsts = train(loader, lambda epoch: data.table.update(label=items(epoch)))
+    assert firsts == [[len(str(items(epoch)[0]))] * 4 for epoch in range(3)]
 
 
 @both_loaders
 @pytest.mark.parametrize("library", ["pandas", "polars"])
 @pytest.mark.parametrize("label", [int, str, lambda epoch: [epoch, 1]], ids=["int", "str", "list"])
-def test_dataframe_is_reported_only_if_its_labels_change(cls, library, label):
+def test_new_labels_in_a_dataframe_reach_the_workers(cls, library, label):
     tables = pytest.importorskip(library)
     features = {f"x{number}": np.full(5000, np.nan) for number in range(70)}
     frame = tables.DataFrame({**features, "label": [label(0)] * 5000})
@@ -362,19 +404,21 @@ def test_dataframe_is_reported_only_if_its_labels_change(cls, library, label):
     with cls(Labels(frame), 4, num_workers=1) as loader:
         with does_not_warn():
             train(loader, lambda epoch: relabel(0))
-        with pytest.raises(ResumeWarning, match=r"dataset.table\['label'\]"):
-            train(loader, relabel)
+        firsts = train(loader, lambda epoch: relabel(10**epoch))
+    with cls(Labels(frame), 4, num_workers=0) as loader:
+        assert firsts == train(loader, lambda epoch: relabel(10**epoch))
+    assert firsts[0] != firsts[2]
 
 
 @pytest.mark.parametrize("dtype", ["Int64", "category", "object"])
-def test_one_edited_cell_is_reported(dtype):
+def test_one_edited_cell_reaches_the_workers(dtype):
     frame = pytest.importorskip("pandas").DataFrame({"label": range(12)}).astype(dtype)
 
     def relabel(epoch):
-        frame.loc[7, "label"] = epoch
+        frame.loc[3, "label"] = [0, 10, 1][epoch]
 
-    with DataLoader(Labels(frame), 4, num_workers=1) as loader, pytest.raises(ResumeWarning, match="label"):
-        train(loader, relabel)
+    with DataLoader(Labels(frame), 4, num_workers=1) as loader:
+        assert [first[3] for first in train(loader, relabel)] == [1, 2, 1]
 
 
 class Model(torch.nn.Module):
@@ -389,7 +433,7 @@ class Model(torch.nn.Module):
 
 @both_loaders
 @pytest.mark.parametrize("dataset_holds_config", [False, True])
-def test_model_in_a_collator_does_not_stop_a_strict_run(cls, dataset_holds_config):
+def test_change_to_a_model_in_a_collator_reaches_the_workers(cls, dataset_holds_config):
     data, model = ScaledDataset(), Model()
     if dataset_holds_config:
         data.config = model.config
@@ -397,8 +441,6 @@ def test_model_in_a_collator_does_not_stop_a_strict_run(cls, dataset_holds_confi
     def collate(rows):
         return torch.tensor(rows) + model.config.start_token
 
-    with cls(data, 4, num_workers=1, collate_fn=collate) as loader:
-        with warns_once("config.dtype appears to have changed"):
-            train(loader, lambda epoch: setattr(model.config, "dtype", str(epoch)))
-        with pytest.raises(ResumeWarning, match="offset"):
-            train(loader, lambda epoch: setattr(data, "offset", epoch))
+    with cls(data, 4, shuffle=False, num_workers=1, collate_fn=collate) as loader, does_not_warn():
+        firsts = train(loader, lambda epoch: setattr(model.config, "start_token", epoch))
+    assert [first[0] for first in firsts] == [0, 1, 2]

@@ -14,7 +14,7 @@ from training_loops import EPOCH_STEPS, LoopConfig, BatchesProgram, StateDictPro
 pytestmark = pytest.mark.parametrize("cls", [DataLoader, Loader])
 
 
-@pytest.mark.filterwarnings("ignore:No sampler divides", "error::shardfeed.ResumeWarning")
+@pytest.mark.filterwarnings("error::shardfeed.ResumeWarning")
 def test_every_loop_with_batches_resumes_exactly(cls):
     for config in map(LoopConfig.from_seed, seeds("SHARDFEED_TEST_LOOPS", "0:60")):
         with as_rank(config.ranks - 1, config.ranks):

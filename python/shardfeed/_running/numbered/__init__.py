@@ -6,9 +6,9 @@ epoch gets a new copy of the samplers, with its epoch set and its random number 
 refusals.py        lists the cases in which a number cannot describe the position
 sampler_copies.py  copies samplers without copying their Dataset
 epochs.py          seeds each epoch's copy, and finds the epoch of a batch number
-changes.py         warns about changes to the Dataset, collator or samplers that the batches do not follow
-lengths.py         warns if the length of an epoch changes within a run
-sharding.py        warns if ranks get the same batches
+changes.py         restarts the reading if the Dataset, collator or samplers change between epochs
+lengths.py         raises if the length of an epoch changes within a run
+sharding.py        raises if ranks get the same batches, and warns about that in a Loader's ordinary iterations
 delivery.py        passes the batches to the training loop, and times it for stats()
 
 _loading/numbered.py and _dataloader/numbered.py turn the indices into batches, with the usual readers and workers.

@@ -21,7 +21,7 @@ from ..._random.states import States, generator_state, get_states, set_generator
 from ..._random.threads import gpu_draws, owns_generators, private_generator, settable_torch_generator
 from ..._transforms.state_checks.epochs import StaleCopyDetector
 from ..._workers.outputs.copying import copy_row
-from ..samplers import declared_rank, has_rank_attribute, remaining_items, yields_too_many_indices
+from ..samplers import remaining_items
 from .lengths import LengthCheck
 from .refusals import Refusal, check_sampler
 from .sampler_copies import SamplerTemplate, all_samplers
@@ -55,6 +55,9 @@ class EpochSamplers:
         # DistributedSampler keeps its length if its dataset changes, by repeating or omitting rows.
         distributed: list[Any] = [each for each in self._originals if type(each) is torch_class("DistributedSampler")]
         self._distributed_rows = len(distributed[0].dataset) if distributed else None
+        self._is_distributed_stale = any(
+            abs(each.total_size - len(each.dataset)) >= each.num_replicas for each in distributed
+        )
         self._seed = seed
 
     def sampler(self, epoch: int) -> Any:
@@ -83,10 +86,10 @@ class EpochSamplers:
         epoch, skip = 0, start
         if self._template.is_standard:  # all epochs are equally long
             length = _require_nonempty(length_of(self.sampler(0)), epoch)
-            lengths.check(length, self._distributed_rows)
+            self._check_length(lengths, length)
             epoch, skip = divmod(start, length)
         elif count == 0:  # no epoch will be drawn, possibly because the dataset has shrunk
-            lengths.check(length_of(self.sampler(0)), self._distributed_rows)
+            self._check_length(lengths, length_of(self.sampler(0)))
         return itertools.islice(self._batches_from(epoch, skip, lengths, length_of, batches_of), count)
 
     def _batches_from(
@@ -101,10 +104,13 @@ class EpochSamplers:
             sampler = self.sampler(epoch)
             length = _require_nonempty(length_of(sampler), epoch)
             if self._template.is_standard or epoch == 0:  # a custom sampler's epochs may differ in length
-                lengths.check(length, self._distributed_rows)
+                self._check_length(lengths, length)
             if skip < length:
                 yield from itertools.islice(_enumerate_batches(batches_of(sampler, epoch), epoch, length), skip, None)
             skip = max(0, skip - length)
+
+    def _check_length(self, lengths: LengthCheck, batches: int) -> None:
+        lengths.check(batches, self._distributed_rows, covers_rows=not self._is_distributed_stale)
 
     def change_detector(self, prefetches: bool) -> StaleCopyDetector:
         """Return a detector that reports if the program modifies its sampler after batches() has copied it.
@@ -116,20 +122,6 @@ class EpochSamplers:
         opaque = self._template.dataset_ids | (set() if prefetches else self._template.shared_ids)
         roots = {type(self._originals[0]).__name__: self._originals[0]}
         return StaleCopyDetector(lambda: roots, opaque, sets_epochs=True)
-
-    def declared_rank(self, default: int) -> int:
-        return declared_rank(self._originals, default)
-
-    def is_sharded(self, dataset_size: int, world_size: int) -> bool:
-        """Report whether the sampler appears to shard the dataset across ranks."""
-        if has_rank_attribute(self._originals):
-            return True
-        # Only a different seed on each rank would make a RandomSampler or WeightedRandomSampler draw different rows.
-        if self._template.is_standard and hasattr(self._originals[-1], "replacement"):
-            return False
-        batch_size = getattr(self._originals[0], "batch_size", None)
-        batch_size = batch_size if isinstance(batch_size, int) else 1
-        return not yields_too_many_indices(len(self.sampler(0)) * batch_size, batch_size, dataset_size, world_size)
 
 
 def _require_nonempty(length: int, epoch: int) -> int:

@@ -10,15 +10,9 @@ import inspect
 from collections.abc import Callable, Collection, Mapping
 from typing import NamedTuple
 
-from ..._data.source import Source
 from ..._workers.inspection.attributes import Attributes, Change, Item, attribute_names, is_within
 from ..._workers.inspection.code_usage import CodeUsage
-from ..._workers.inspection.reach import reachable, user_code_roots
-
-WARNING = (
-    "%s.set_epoch() has no effect on persistent workers, because they keep the copy of the object that they started "
-    "with. Pass persistent_workers=False to the Loader to start new workers for each epoch."
-)
+from ..._workers.inspection.reach import reachable
 
 # The methods that run when a Dataset, transform, collator or sampler is used.
 READING_METHODS = "__getitem__", "__getitems__", "__call__", "forward", "__iter__", "__next__", "__len__"
@@ -49,16 +43,14 @@ class StaleCopyDetector:
         self._copied = Attributes(roots(), opaque)
 
     @staticmethod
-    def watch_set_epoch_objects(source: Source) -> StaleCopyDetector:
-        """Return a change detector for the objects that define set_epoch in the Dataset, transform and collator."""
-        found = filter(_has_set_epoch, reachable(user_code_roots(source)))
-        roots = {str(number): each for number, each in enumerate(found)}
-        return StaleCopyDetector(lambda: roots)
+    def watch_code(code: Callable[[], Mapping[str, object]]) -> StaleCopyDetector:
+        """Return a detector for the objects that workers have copied, which `code` returns by name.
 
-    def changed_class_name(self) -> str:
-        """Return the class name of an object that was modified after the loader copied it, or "" if there is none."""
-        missed = self.missed_change()
-        return "" if missed is None else self._copied.summaries[missed.change.path[:1]].kind.__name__
+        It also watches all objects with a set_epoch method that they refer to, for example through a global variable.
+        """
+        found = filter(_has_set_epoch, reachable(code().values()))
+        with_epochs = {f"<{type(each).__name__} {number}>": each for number, each in enumerate(found)}
+        return StaleCopyDetector(lambda: {**code(), **with_epochs})
 
     def missed_change(self) -> MissedChange | None:
         """Return a change made to the watched objects since the loader copied them, or None if there is none.

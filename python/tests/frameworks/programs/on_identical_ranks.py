@@ -1,19 +1,16 @@
-"""batches() warns if two ranks sample the same rows, unless their samplers declare the same rank."""
+"""Ranks that should divide the rows, but do not, get an error or a warning. Ranks with their own rows get neither."""
 
+import json
 import warnings
-from typing import NamedTuple
+from pathlib import Path
 
 import numpy
+import torch
 import torch.distributed as dist
-from torch.utils.data import DistributedSampler, WeightedRandomSampler
+from torch.utils.data import DistributedSampler, SequentialSampler, WeightedRandomSampler
 
 from common import fork_ranks
-from shardfeed import DataLoader, Loader
-
-
-class Outcome(NamedTuple):
-    same_rows: bool
-    warned: bool
+from shardfeed import DataLoader, Loader, Stream
 
 
 class SeededByRank:
@@ -30,34 +27,106 @@ class SeededByRank:
         return iter(self.generator.integers(96, size=48).tolist())
 
 
-def compare_ranks(cls, sampler, seed=0, data=range(96)):
-    """Return whether both ranks load the same rows, and whether either rank warns about the duplication."""
+class RowsOfThisRank:
+    """A Dataset whose attributes do not show that each rank has different rows."""
+
+    def __len__(self):
+        return 96
+
+    def __getitem__(self, row):
+        return 1000 * dist.get_rank() + row
+
+
+def on_both_ranks(batches):
+    """Read the batches. Return each rank's rows, and the errors and warnings of both ranks as one text."""
+    rows, messages = [], []
     with warnings.catch_warnings(record=True) as caught:
-        warnings.simplefilter("always")
-        if cls is DataLoader:
-            batches = DataLoader(data, 4, sampler=sampler).batches(0, 6, seed=seed)
-        else:
-            batches = Loader(data, 4, sampler=sampler, seed=seed, num_workers=0).batches(0, 6)
-        rows = [batch.tolist() for batch in batches]
+        warnings.simplefilter("always", UserWarning)
+        try:
+            for batch in batches():
+                rows += (batch["id"] if isinstance(batch, dict) else batch).tolist()
+        except ValueError as error:
+            messages.append(f"error: {error}")
+    messages += [f"warning: {each.message}" for each in caught if each.category is UserWarning]
     results = [None, None]
-    dist.all_gather_object(results, (rows, any("same rows" in str(each.message) for each in caught)))
-    (first_rows, first_warns), (second_rows, second_warns) = results
-    return Outcome(first_rows == second_rows, first_warns or second_warns)
+    dist.all_gather_object(results, (rows, messages))
+    (first, first_messages), (second, second_messages) = results
+    return first, second, "\n".join(first_messages + second_messages)
+
+
+def numbered(cls, sampler, seed=0, data=range(96)):
+    if cls is DataLoader:
+        return on_both_ranks(lambda: DataLoader(data, 4, sampler=sampler).batches(0, 6, seed=seed))
+    return on_both_ranks(lambda: Loader(data, 4, sampler=sampler, seed=seed, num_workers=0).batches(0, 6))
+
+
+def check_numbered_batches(cls, rank):
+    weighted = WeightedRandomSampler([1.0] * 96, 96)
+    for sampler in SeededByRank(rank), weighted:
+        *_, report = numbered(cls, sampler)
+        assert report.startswith("error: batches() yields the same rows on ranks"), report
+
+    for first, second, report in (
+        numbered(cls, weighted, seed=1 + rank),
+        numbered(cls, weighted, data=list(range(rank, 192, 2))),
+        numbered(cls, DistributedSampler(range(96))),
+    ):
+        assert first != second and len(first) == len(second) == 24 and not report, report
+    first, second, report = numbered(cls, weighted, seed=3, data=RowsOfThisRank())
+    assert len(first) == len(second) == 24 and "error" not in report, report
+
+    with torch.no_grad():
+        evaluation = numbered(cls, weighted, seed=4)
+    weighted.rank = 0
+    for first, second, report in evaluation, numbered(cls, weighted, seed=5):
+        assert first == second and len(first) == 24 and not report, report
+
+
+def check_custom_sampler_in_ordinary_loop():
+    def read(sampler, rows):
+        return on_both_ranks(lambda: Loader(range(rows), 4, sampler=sampler, num_workers=0))
+
+    first, second, report = read(SequentialSampler(range(20)), 20)
+    assert first == second == list(range(20))
+    assert report.startswith("warning: The sampler appears to yield the same rows"), report
+    assert not read(DistributedSampler(range(24)), 24)[2]
+    with torch.no_grad():
+        assert not read(SequentialSampler(range(28)), 28)[2]
+
+
+def write_rows(path, rows):
+    Path(path).write_text("".join(json.dumps({"id": row}) + "\n" for row in rows))
+    return path
+
+
+def check_loader_settings(rank):
+    def read(data, **options):
+        return on_both_ranks(lambda: Loader(data, 4, **options))
+
+    def assert_divided(first, second, report):
+        assert sorted(first + second) == list(range(24)) and not report, report
+
+    copy = write_rows(f"copy-{rank}.jsonl", range(24))
+    longer = write_rows(f"longer-{rank}.jsonl", range(24 + 8 * rank))
+    for data in copy, range(24), Stream(copy, length=24):
+        assert "Pass the same seed on all ranks" in read(data, seed=rank)[2]
+    assert "Give the Loader the same data" in read(longer)[2]
+
+    if rank == 0:  # a Loader on one rank neither waits nor displaces the later ones
+        assert len(list(Loader(range(8), 4, seed=9, num_workers=0))) == 1
+    assert_divided(*read(copy, seed=42))
+    assert_divided(*read(copy, seed=rank, shuffle=False))
+    first, second, report = read(longer, seed=rank, rank=0, world_size=1)
+    assert (sorted(first), sorted(second), report) == (list(range(24)), list(range(32)), "")
 
 
 def check(rank, world):
     if not dist.is_initialized():
         dist.init_process_group("gloo")
-    weighted = WeightedRandomSampler([1.0] * 96, 96)
     for cls in DataLoader, Loader:
-        assert compare_ranks(cls, SeededByRank(rank)) == Outcome(same_rows=True, warned=True)
-        assert compare_ranks(cls, weighted) == Outcome(same_rows=True, warned=True)
-        assert compare_ranks(cls, weighted, seed=1 + rank) == Outcome(same_rows=False, warned=False)
-        assert compare_ranks(cls, weighted, data=list(range(rank, 192, 2))) == Outcome(same_rows=False, warned=False)
-        assert compare_ranks(cls, DistributedSampler(range(96))) == Outcome(same_rows=False, warned=False)
-        assert compare_ranks(cls, DistributedSampler(range(96), num_replicas=1, rank=0)) == Outcome(
-            same_rows=True, warned=False
-        )
+        check_numbered_batches(cls, rank)
+    check_custom_sampler_in_ordinary_loop()
+    check_loader_settings(rank)
 
 
 fork_ranks(check, 2)

@@ -1,0 +1,98 @@
+"""Check that the ranks which divide a Loader's rows among them have the same data and the same order.
+
+Each rank computes its share of an epoch by itself. If the ranks disagree, the shares overlap, and some rows are in none
+of them. So the first rank to iterate publishes its settings in the process group's key-value store, and the others
+compare theirs with those. No rank waits.
+
+Some Loaders exist on one rank only, so the ranks cannot simply number theirs. A Loader is instead identified by the
+lines that created it, and by how many Loaders those lines had created before.
+
+A custom sampler divides the rows by itself, so there the ranks compare their first batches: see ShardingCheck.
+"""
+
+from __future__ import annotations
+
+import os
+from collections import Counter
+from collections.abc import Generator
+from contextlib import closing
+from hashlib import blake2b
+from typing import Any
+
+from .._batches.step import Step
+from .._running import detection
+from .._running.gathering import set_if_absent
+from .._running.numbered.sharding import ShardingCheck
+from .._running.stats import Times
+from .call_stack import calling_lines
+from .reader import Reader
+from .sampler import OwnSampler
+
+_Batches = Generator[tuple[Step, Any], None, None]
+
+_CALLERS = 4  # enough to see past a program's helper functions; the outermost frames depend on how a rank was started
+_OWN_DATA = "If each rank should read all rows of its own data, pass rank=0, world_size=1."
+
+_created = Counter[str]()
+
+
+def new_key(world_size: int | None) -> str:
+    """Return the key of a Loader that is being created with the given world_size argument."""
+    origin = ascii([calling_lines()[:_CALLERS], world_size])
+    _created[origin] += 1
+    return blake2b(f"{origin} {_created[origin]}".encode(), digest_size=16).hexdigest()
+
+
+def check(key: str, reader: Reader) -> None:
+    """Raise ValueError if another rank has created the Loader `key` with different data, order or seed."""
+    rank, processes = detection.torch_rank_and_size() or (0, 1)
+    world_size = reader.place.world_size
+    # A smaller world size that the program has chosen may belong to one of several groups, each with its own data.
+    may_be_subgroup = world_size != processes and reader.ranks.has_argument()
+    if world_size == 1 or may_be_subgroup:
+        return
+    is_shuffled = reader.request["Order"] != "sequential"
+    order, _, _ = reader.initial_order.partition(" {")  # the JSON that may follow has paths, which may differ
+    own = {"rank": rank, "order": order, "seed": reader.request["Seed"] if is_shuffled else None}
+    attempt = os.environ.get("TORCHELASTIC_RESTART_COUNT", "0")  # torchrun's store outlives the ranks
+    other = set_if_absent(f"loader/{attempt}/{world_size}/{key}", own) or own
+    if other["rank"] != rank and (problem := _difference(own, other)):
+        raise ValueError(f"The ranks cannot divide the Loader's rows without repeating and missing some. {problem}")
+
+
+def _difference(own: dict[str, Any], other: dict[str, Any]) -> str:
+    """Describe how the settings of two ranks differ, and what to do. Return "" if they match."""
+    if own["order"] != other["order"]:
+        return (
+            f"Rank {own['rank']} has the data and order {own['order']!r:.200}, but rank {other['rank']} has "
+            f"{other['order']!r:.200}. Give the Loader the same data and options on all ranks. {_OWN_DATA}"
+        )
+    if own["seed"] != other["seed"]:
+        return (
+            f"Rank {own['rank']} has seed={own['seed']}, but rank {other['rank']} has seed={other['seed']}. Pass the "
+            "same seed on all ranks, which still get different rows and augmentation. To resume a run that had "
+            f"different seeds, use rank 0's seed and state on all ranks. {_OWN_DATA}"
+        )
+    return ""
+
+
+def sharding_check(reader: Reader, sampler: OwnSampler, times: Times, is_numbered: bool) -> ShardingCheck | None:
+    """Return a check that `sampler` yields different rows on each rank, or None if this is the only rank."""
+    rank, world_size, _ = reader.place
+    if world_size == 1:
+        return None
+    place = sampler.declared_rank(default=rank), world_size
+    return ShardingCheck(reader.source.dataset, reader.table["rows"], place, times, is_numbered)
+
+
+def compare_with_ranks(batches: _Batches, sharding: ShardingCheck | None) -> _Batches:
+    """Pass the first of `batches` to `sharding` as they are read."""
+
+    def compared(sharding: ShardingCheck) -> _Batches:
+        with closing(batches):
+            for step, batch in batches:
+                sharding.note_batch(step.epoch, step.number, step.samples, batch)
+                yield step, batch
+                del batch  # lets the batch buffer be reused
+
+    return batches if sharding is None or sharding.is_done else compared(sharding)
