@@ -249,8 +249,10 @@ def check(framework, place, name, outcome, import_styles):
             result = {0: "silent", 1: "warns"}.get(len(messages))
         if outcome == "exact":
             is_expected = result == "silent" and got == want[STOP:]
-        else:  # shardfeed can read the checkpoint's progress only if it is imported before load_state
-            is_expected = result == ("warns" if (place, import_style) == ("after load", "hydra") else outcome)
+        elif import_style == "hydra" and place in ("wrapped", "after load"):
+            is_expected = result == "warns"  # shardfeed is imported too late to read the checkpoint's progress
+        else:
+            is_expected = result == outcome
         if not is_expected:
             failures.append((framework.__name__, place, name, import_style, got, want[STOP:], messages))
 
