@@ -104,13 +104,19 @@ _PLAYLIST_PREFIXES = (b"#EXTM3U", b"ffconcat", b"<?xml", b"<MPD")  # These files
 _READ_BYTES = 1 << 20
 
 
+class ProgramError(RuntimeError):
+    """Reports a mistake in the user's code that has nothing to do with the row being read, so no row is skipped."""
+
+
 def is_bad_row(error: BaseException) -> bool:
     """Report whether skip_bad may skip a row that raised this exception while it was read or transformed.
 
     The result is False if the exception or any of its causes is an environment error. The row would be readable in
     another run, so skipping it would lose valid data and make resuming nondeterministic.
     """
-    return not is_wrong_thread(error) and not any(_is_environment_error(each) for each in _exception_chain(error))
+    if is_wrong_thread(error):
+        return False
+    return not any(isinstance(each, ProgramError) or _is_environment_error(each) for each in _exception_chain(error))
 
 
 def is_wrong_thread(error: BaseException) -> bool:

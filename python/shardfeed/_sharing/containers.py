@@ -25,11 +25,11 @@ def shared(items: Mapping[_Key, _Item]) -> Mapping[_Key, _Item]: ...  # type: ig
 @overload
 def shared(items: Iterable[_Item]) -> Sequence[_Item]: ...
 def shared(items: Any) -> Any:
-    """Return a read-only copy of a list or dict. Edits to its items are lost, because each read returns a new copy.
+    """Return a read-only copy of a list or dict. Each read returns a new copy of the item.
 
-    So finish editing the items before this call. You may edit a copy that you keep, or one that you use in
-    __getitem__, __iter__ or a collator: read the item once, into a variable. Assigning to the container raises
-    TypeError.
+    So finish editing the items before this call. You may edit a copy that you then use, as in __getitem__, __iter__ or
+    a collator: read the item once, into a variable. An edit that is found to be lost raises RuntimeError, and assigning
+    to the container raises TypeError.
 
     Workers gradually copy an ordinary list or dict, just by reading it. They all read the result of this function from
     the same memory instead. On Linux, so do the ranks of a machine that have identical items::

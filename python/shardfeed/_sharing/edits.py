@@ -1,10 +1,14 @@
-"""Warn if the program edits an item of a shared container, and the edit is lost.
+"""Raise an error if the program edits an item of a shared container, and the edit is lost.
 
 The reader keeps a sample of the items that it has returned. If the same function reads further items, and nothing else
-refers to a sampled item any more, the reader compares that item with a new copy. A difference is a lost edit.
+refers to a sampled item any more, the reader compares that item with a new copy. A difference is an edit that
+later reads will miss.
 
 Edits while a batch is being loaded are meant to be temporary, so they count as lost only if the same call of
 __getitem__ reads the edited item again.
+
+Such an edit is an error if the program never uses the edited copy (write_only.py). Otherwise, the program may have
+wanted a temporary edit, and gets only a warning.
 """
 
 from __future__ import annotations
@@ -18,19 +22,22 @@ from types import CodeType, FrameType
 from typing import Any, TypeVar
 
 from .._base.warning import warn
+from .._data.blame import ProgramError
 from . import calls
 from .records import ItemPickler, Records
+from .write_only import is_write_only
 
 _Item = TypeVar("_Item")
 
-_REREAD_WARNING = (
+_REREAD_MESSAGE = (
     "__getitem__ modified an item from shardfeed.shared() and then read that item again. The second read does not "
     "include the change, because each read returns a new copy. Read the item once, into a variable, and use only that "
     'variable: row = self.rows[index]; row["text"] = ...; return row["text"]'
 )
-_LOOP_WARNING = (
+_LOOP_MESSAGE = (
     "An item from shardfeed.shared() was modified, but the change is lost, because each read returns a new copy. Make "
-    "permanent changes before you call shared(). If the change is meant to be temporary, make it on a copy of the item."
+    "permanent changes before you call shared(), or to list(rows) or dict(rows), which you can then share again. If "
+    "the change is meant to be temporary, make it on a copy of the item."
 )
 
 # A burst samples consecutive reads. One begins with each loop over the container, and whenever item 0 is read.
@@ -60,12 +67,14 @@ _CONSUMING_MODULES = (
 
 
 class _SampledItem:
-    """An item that was returned to the function `caller`, and is retained to check later whether it was modified."""
+    """An item that was returned to the frame `caller`, and is retained to check later whether it was modified."""
 
-    def __init__(self, index: int, item: object, caller: CodeType) -> None:
+    def __init__(self, index: int, item: object, caller: FrameType) -> None:
         self.index = index
         self.item = item
-        self.caller = caller
+        self.caller = caller.f_code
+        self.offset = caller.f_lasti  # the instruction that read the item
+        self.line = caller.f_lineno
         self.later_reads = 0
         self._unreferenced = object()  # reference counts differ between Python versions, so compare with this one's
 
@@ -74,7 +83,7 @@ class _SampledItem:
 
 
 class EditCheckingReader:
-    """Reads the items of a shared() container, and warns once if the program modifies a copy and loses the change."""
+    """Reads the items of a shared() container, and reports if the program modifies a copy and loses the change."""
 
     def __init__(self, records: Records) -> None:
         self.records = records
@@ -87,6 +96,8 @@ class EditCheckingReader:
         self._next_sample = 0  # the count of reads from which the next item is sampled
         self._burst_end = _BURST_READS
         self._bursts_left = _MAX_BURSTS
+        self._has_warned = False
+        self._uses_edits: set[tuple[CodeType, int]] = set()  # the instructions whose edited copies may be used
 
     def __reduce__(self) -> tuple[Any, ...]:
         return EditCheckingReader, (self.records,)
@@ -94,16 +105,16 @@ class EditCheckingReader:
     def read(self, index: int) -> Any:
         """Return a new copy of the item at `index`.
 
-        A few of the copies are monitored, to warn if the program modifies one and the change is then lost.
+        A few of the copies are monitored, to detect if the program modifies one and the change is then lost.
         """
         item = self.records.load(index)
         self._reads += 1
         if index == 0:
             self._begin_burst()
         if self._samples:
-            self._check_samples()
+            self._check_samples(index)
         if self._getitem_samples:
-            self._warn_if_reread_after_edit(index)
+            self._check_reread(index)
         if self._reads >= self._next_sample:
             self._take_sample(index, item)
         if index == self._last_index and self._repeats_left > 0:
@@ -113,14 +124,14 @@ class EditCheckingReader:
         return item
 
     def iterate(self, items: Iterator[_Item]) -> Iterator[_Item]:
-        """Yield from `items`, and warn if the caller's loop modifies the yielded copies and then discards them.
+        """Yield from `items`, and check whether the caller's loop modifies the yielded copies and then discards them.
 
         Only a sample of the items is checked, starting with the first few.
         """
         self._begin_burst()
         yield from items
         if self._samples:
-            self._check_samples()
+            self._check_samples(index=None)
 
     def _begin_burst(self) -> None:
         is_in_burst = self._reads < self._burst_end - _MAX_READS_HELD
@@ -135,7 +146,7 @@ class EditCheckingReader:
         if type(item) in _IMMUTABLE:
             return
         caller = _calling_frame()
-        sample = _SampledItem(index, item, caller.f_code)
+        sample = _SampledItem(index, item, caller)
         getitem = _getitem_frame(caller)
         if getitem is not None:
             calls.attach(getitem, sample)
@@ -143,8 +154,8 @@ class EditCheckingReader:
         elif not _is_loading_batch(caller):
             self._samples.append(sample)
 
-    def _warn_if_reread_after_edit(self, index: int) -> None:
-        """Warn if the current __getitem__ call rereads item `index` after modifying its earlier copy of that item."""
+    def _check_reread(self, index: int) -> None:
+        """Check whether the current __getitem__ call rereads item `index` after modifying its earlier copy."""
         for reference in self._getitem_samples.copy():
             sample = reference()
             if sample is None or sample.index != index:
@@ -153,20 +164,25 @@ class EditCheckingReader:
             if sample.later_reads >= _MAX_COMPARISONS:
                 self._getitem_samples.discard(reference)
             if calls.is_attached(_calling_frame(), sample) and self._was_edited(sample, skip_referenced=False):
-                self._warn_and_stop(_REREAD_WARNING)
-                return
+                self._raise_if_lost(sample, _REREAD_MESSAGE)
+                self._warn_once(_REREAD_MESSAGE)
 
-    def _check_samples(self) -> None:
+    def _check_samples(self, index: int | None) -> None:
+        """Check the samples from outside a Dataset. `index` is the item being read, or None at the end of a loop."""
         samples, self._samples = self._samples, []
         caller = _calling_frame().f_code
         for sample in samples:
             sample.later_reads += 1
-            if sample.caller is not caller or sample.is_still_referenced():
+            is_dropped = not sample.is_still_referenced()
+            may_be_lost = is_dropped or index in (None, sample.index)
+            is_edited = may_be_lost and self._was_edited(sample, skip_referenced=False)
+            if is_edited:
+                self._raise_if_lost(sample, _LOOP_MESSAGE)
+            if sample.caller is not caller or not is_dropped:
                 if sample.later_reads < _MAX_READS_HELD:
                     self._samples.append(sample)
-            elif self._was_edited(sample, skip_referenced=True):
-                self._warn_and_stop(_LOOP_WARNING)
-                return
+            elif is_edited and self._was_edited(sample, skip_referenced=True):
+                self._warn_once(_LOOP_MESSAGE)
 
     def _was_edited(self, sample: _SampledItem, skip_referenced: bool) -> bool:
         load = partial(self.records.load, sample.index)
@@ -175,12 +191,17 @@ class EditCheckingReader:
         # Some values, such as tensors with gradients, have different pickles even in two untouched copies.
         return not _differs(load(), load(), skip_referenced, set())
 
-    def _warn_and_stop(self, message: str) -> None:
-        self._samples = []
-        self._getitem_samples.clear()
-        self._bursts_left = self._repeats_left = 0
-        self._next_sample = sys.maxsize
-        warn(message)
+    def _raise_if_lost(self, sample: _SampledItem, message: str) -> None:
+        """Raise an error unless the code that has read and edited `sample` may use the edited copy."""
+        instruction = sample.caller, sample.offset
+        if instruction not in self._uses_edits and is_write_only(*instruction):
+            raise ProgramError(f"{sample.caller.co_filename}, line {sample.line}: {message}")
+        self._uses_edits.add(instruction)
+
+    def _warn_once(self, message: str) -> None:
+        if not self._has_warned:
+            self._has_warned = True
+            warn(message)
 
 
 def _calling_frame() -> FrameType:
