@@ -139,7 +139,7 @@ def load_states(folder: str, rank: int, loaders: list[Adapter]) -> bool:
     first_rank_states = saved.get("states", [])
     if not world_size_changed:
         saved = _read_json(_state_file(folder, rank)) or saved
-    _awaiting_skip.update(filter(needs_state, loaders))
+    _awaiting_skip.update(loader for loader in loaders if needs_state(loader))
     states = saved.get("states", [])
     for loader, state, first in zip(loaders, states, chain(first_rank_states, repeat(None))):
         if state is not None and needs_state(loader) and not is_running(loader):
