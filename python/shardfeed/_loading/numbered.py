@@ -156,14 +156,16 @@ def _move_and_collate(
     parts.position.save_check.note_numbered_batches()
     is_training = not is_evaluating()
     resumes.note_numbered_batches(times)
-    with closing(raw_batches):
+    with closing(raw_batches), parts.position.track_iteration(None, reader):
         for step, batch in raw_batches if parts.move is None else parts.move(raw_batches, next_is_ready):
             if type(batch) is Interruption:
                 yield batch
                 continue
             changes.note_batch(step.epoch, step.number)
             parts.note_step(step)
-            parts.position.numbered_batches += is_training
+            if is_training:
+                parts.position.numbered_batches += 1
+                parts.position.unfollowed += 1
             if times.batches == 0 and should_print_stats():
                 stats = partial(status.collect_stats, reader, parts.runner, times)
                 times.schedule_reports(parts.position, status.display_name(reader), reader.place.rank, stats)

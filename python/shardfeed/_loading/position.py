@@ -418,7 +418,7 @@ class Position:
     def track_iteration(self, progress: IterationProgress | None, reader: Reader) -> Iterator[None]:
         """Return a context manager that marks an iteration as finished on exit.
 
-        `progress` is None for a loop over Loader.epoch(), which does not affect state_dict.
+        `progress` is None for a loop over Loader.epoch() or Loader.batches(), which does not affect state_dict.
         """
         try:
             yield
@@ -507,13 +507,14 @@ class Position:
         active = self._active_progress()
         if active is None and not self._has_trained:
             peeked = 0 if self._progress is None else self._progress.batches_delivered
-            return self.numbered_batches > peeked or self.unfollowed > 0
+            return max(self.numbered_batches, self.unfollowed) > peeked
         is_nested_in_training = active is not None and is_several_steps(active.batches_delivered)
         return is_several_steps(self.unfollowed) and not is_nested_in_training
 
     def _warn_if_untracked(self) -> None:
         """Warn once about a state that is saved inside a Loader.epoch loop. SaveCheck warns about Loader.batches."""
-        if is_several_steps(self.unfollowed) and self._is_untracked() and not self._has_warned:
+        is_epoch_loop = is_several_steps(self.unfollowed) and not self.numbered_batches
+        if is_epoch_loop and self._is_untracked() and not self._has_warned:
             self._has_warned = True
             warn(_UNTRACKED_BATCHES, ResumeWarning)
 

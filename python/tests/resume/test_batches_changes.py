@@ -73,6 +73,17 @@ def test_workers_are_restarted_after_a_change(cls, part):
         assert loader.stats()["batches"] == 3 * STEPS
 
 
+def test_change_to_a_variable_that_the_dataset_reads_reaches_the_workers():
+    settings = {"scale": 1}
+
+    class Scaled(ScaledDataset):
+        def __getitem__(self, row):
+            return row * settings["scale"]
+
+    with Loader(torch.utils.data.Subset(Scaled(), range(12)), 12, num_workers=1, collate_fn=max) as loader:
+        assert [settings.update(scale=scale) or list(loader) for scale in (1, 2)] == [[11], [22]]
+
+
 def test_persistent_workers_are_restarted_only_after_a_change():
     class Pids(ScaledDataset):
         def __getitem__(self, row):

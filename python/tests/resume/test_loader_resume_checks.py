@@ -176,11 +176,12 @@ def test_training_loop_with_one_step_left_is_no_peek(path, peeks_inside):
     assert train(restored(make, save_inside_loop(make(), 0, saved)), saved) == train(make(), 0)[saved:]
 
 
-@pytest.mark.parametrize("steps", [1, 3])
+@pytest.mark.parametrize("earlier_steps, steps", [(0, 1), (0, 3), (1, 3), (2, 3)])
 @pytest.mark.parametrize("read", [lambda loader, n: loader.epoch(0, n), lambda loader, n: loader.batches(n, 6)])
-def test_state_saved_in_an_untracked_loop_is_refused(path, read, steps):
+def test_state_saved_in_an_untracked_loop_is_refused(path, read, steps, earlier_steps):
     make = partial(KINDS["files"], path)
     loader = make()
+    ids(islice(loader, earlier_steps))
     batches = read(loader, 0)
     ids(islice(batches, steps))
     with warnings.catch_warnings():

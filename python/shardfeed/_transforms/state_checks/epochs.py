@@ -8,11 +8,12 @@ from __future__ import annotations
 
 import inspect
 from collections.abc import Callable, Collection, Mapping
+from types import FunctionType
 from typing import NamedTuple
 
 from ..._workers.inspection.attributes import Attributes, Change, Item, attribute_names, is_within
 from ..._workers.inspection.code_usage import CodeUsage
-from ..._workers.inspection.reach import reachable
+from ..._workers.inspection.reach import is_user_defined, reachable
 
 # The methods that run when a Dataset, transform, collator or sampler is used.
 READING_METHODS = "__getitem__", "__getitems__", "__call__", "forward", "__iter__", "__next__", "__len__"
@@ -46,11 +47,12 @@ class StaleCopyDetector:
     def watch_code(code: Callable[[], Mapping[str, object]]) -> StaleCopyDetector:
         """Return a detector for the objects that workers have copied, which `code` returns by name.
 
-        It also watches all objects with a set_epoch method that they refer to, for example through a global variable.
+        It also watches the objects with a set_epoch method that they refer to, and the variables that the user's
+        reading methods use.
         """
-        found = filter(_has_set_epoch, reachable(code().values()))
-        with_epochs = {f"<{type(each).__name__} {number}>": each for number, each in enumerate(found)}
-        return StaleCopyDetector(lambda: {**code(), **with_epochs})
+        found = [each for each in reachable(code().values()) if _has_set_epoch(each) or _is_reading_method(each)]
+        indirect = {f"<{_name(each)} {number}>": each for number, each in enumerate(found)}
+        return StaleCopyDetector(lambda: {**code(), **indirect})
 
     def missed_change(self) -> MissedChange | None:
         """Return a change made to the watched objects since the loader copied them, or None if there is none.
@@ -97,6 +99,14 @@ def _affects_batches(change: Change, referenced_names: set[str]) -> bool:
     names = [key for key in keys if isinstance(key, str)]
     attributes = filter(str.isidentifier, attribute_names(change.path))  # nn.Sequential names its layers by numbers
     return referenced_names.issuperset([*attributes, *names[-1:]])
+
+
+def _is_reading_method(value: object) -> bool:
+    return type(value) is FunctionType and value.__name__ in READING_METHODS and is_user_defined(value)
+
+
+def _name(value: object) -> str:
+    return value.__qualname__ if type(value) is FunctionType else type(value).__name__
 
 
 def _has_set_epoch(value: object) -> bool:
