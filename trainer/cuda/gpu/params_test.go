@@ -190,3 +190,29 @@ func TestNullLabelsAreRejectedExceptInPadding(t *testing.T) {
 	_, err := p.device.Step(t.Context(), b, 1, func(int) {})
 	wantError(t, "Step", err, want)
 }
+
+// The same batch of booleans is trained on three times, so Dropout's masks depend on the update.
+func TestBooleansAndRepeatedBatchesMatchCPU(t *testing.T) {
+	e, ctx := openGPU(t), t.Context()
+	g, err := nccl.Join(ctx, rendezvous.World{Size: 1, LocalSize: 1}, e)
+	must(t, err)
+	defer g.Close()
+	newNet := func() []nn.Layer { return append([]nn.Layer{&nn.Dropout{P: 0.5}}, nn.MLP(3, 8, 2)...) }
+	b := newBatch(t, batch.Step{Samples: []int{4, 5}},
+		batch.Values("image", []bool{true, false, true, true, true, false}, 3), batch.Values("label", []int64{0, 1}))
+	onGPU := copyToGPU(t, e, b)
+	device, err := trainer.New(ctx, g, &gpu.Classifier{Net: newNet()}, &optim.SGD{LR: optim.Constant(0.1)}, trainer.Config{})
+	must(t, err)
+	must(t, local.Spawn(ctx, 1, func(ctx context.Context, g *local.Group) error {
+		host, err := trainer.New(ctx, g, &nn.Classifier{Net: newNet()}, &optim.SGD{LR: optim.Constant(0.1)}, trainer.Config{})
+		for step := 0; step < 3 && err == nil; step++ {
+			want, hostErr := host.Step(ctx, b)
+			got, gpuErr := device.Step(ctx, onGPU)
+			err = errors.Join(hostErr, gpuErr)
+			if !(math.Abs(got-want) <= 1e-4*want) {
+				t.Errorf("step %d: loss %v, want %v", step, got, want)
+			}
+		}
+		return err
+	}).Wait())
+}
