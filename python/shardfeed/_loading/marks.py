@@ -11,7 +11,7 @@ from collections.abc import Mapping
 from typing import Any, NamedTuple
 
 _PREFIX = re.compile(r"loop/1\(([^()]*)\) over ")
-_SET_EPOCH = re.compile(r"set_epoch=([0-9]{1,20})")
+_SET_EPOCH = re.compile(r"set_epoch=(-?[0-9]{1,20})")
 
 
 class Marks(NamedTuple):
@@ -19,7 +19,7 @@ class Marks(NamedTuple):
 
     is_open: bool = False  # whether the state was saved inside a loop that had batches left
     is_untracked: bool = False  # whether the program was training on Loader.epoch or Loader.batches
-    set_epoch: int | None = None  # the last argument of set_epoch, if the program has iterated several times since
+    set_epoch: int | None = None  # the program may set any epoch after this one, even if the Loader has passed it
 
     def add_to(self, state: dict[str, Any]) -> dict[str, Any]:
         """Return `state` with these marks in its "order"."""

@@ -74,6 +74,7 @@ class IterationProgress:
     step: Step | None = None  # the last step delivered
     batches_delivered: int = 0
     is_running: bool = True
+    was_cut_off: bool = False  # whether Loader.close has ended it, rather than the training loop
     is_zipped: bool = False  # whether it began right after another loader's iteration, as for b in zip(a, b)
     chosen_epoch: int | None = None  # its epoch, if the program has set that since the previous iteration
 
@@ -99,7 +100,7 @@ class Position:
     _saved_epoch = 0  # the epoch of the loaded state
     _is_rollback = False  # whether the Loader was already used for training when the state was loaded
     _is_epoch_from_framework = False  # whether a framework's hook has chosen the epoch, which needs no check
-    _last_chosen_epoch: int | None = None  # the epoch that was last set, in this run or in the saved one
+    _last_chosen_epoch: int | None = None  # the program, in this run or the saved one, sets only later epochs
     _first: _FirstIteration | None = None  # None once that iteration is known not to be a peek
     _undone_peek: IterationProgress | None = None  # the latest iteration that undo_peek took for a peek
 
@@ -138,8 +139,11 @@ class Position:
 
     def set_epoch(self, epoch: int, is_from_framework: bool = True) -> None:
         """Set the epoch of the next iteration. A loaded state still applies if it was saved in that epoch."""
+        # A program that goes back to an epoch, for example to keep one order, may choose the same epoch next time.
+        goes_back = epoch < self.epoch and (self._has_trained or self.has_pending_seek())
+        self._last_chosen_epoch = epoch - 1 if goes_back else epoch
         self._seek_epoch(epoch)
-        self._chosen_epoch = self._last_chosen_epoch = epoch
+        self._chosen_epoch = epoch
         self._is_epoch_from_framework = is_from_framework
         self._named = True  # the program has chosen an epoch explicitly
         counts_repeats = self._told is not None
@@ -436,6 +440,7 @@ class Position:
         """
         outer, progress.outer = progress.outer, None
         progress.is_running = False
+        progress.was_cut_off = reader.lifetime.closed
         self._has_trained = self._has_trained or is_several_steps(progress.batches_delivered)
         if outer is None or not outer.is_running:
             return
@@ -490,7 +495,7 @@ class Position:
         has_batches_left = not is_endless(reader) and not (step is not None and step.last)
         if self._loaded:
             is_reading = self._marks.is_open or (self.skipper is not None and self.skipper.is_running)
-        elif self._active_progress() is not None:
+        elif self._progress is not None and (self._progress.is_running or self._progress.was_cut_off):
             is_reading = True
         else:  # `back` may rewind into an iteration that has run to its end, or to the loaded state
             is_reading = back > 0 and (self.step is None or (step is None and self._marks.is_open))

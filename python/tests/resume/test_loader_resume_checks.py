@@ -121,6 +121,15 @@ def test_program_may_iterate_twice_in_each_epoch(make):
         run_epochs(restored(make, state), 0, 2)
 
 
+def test_program_may_always_set_the_same_epoch(path):
+    make = partial(KINDS["files"], path)
+    loader = make()
+    expected = run_epochs(loader, 0, 1)
+    for _ in range(3):
+        assert run_epochs(loader, 0, 1) == expected
+        loader = restored(make, loader.state_dict())
+
+
 def test_marks_survive_merging_and_are_ignored_by_consumed(path):
     make = partial(KINDS["files"], path)
     loader = make()

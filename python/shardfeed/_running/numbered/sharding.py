@@ -101,7 +101,7 @@ class _ContentPickler(pickle.Pickler):
     """Replaces each tensor and array with a checksum of its values, which does not depend on where they are stored."""
 
     def persistent_id(self, value: Any) -> object:
-        if isinstance(value, torch_class("Tensor", "torch")):
+        if issubclass(type(value), torch_class("Tensor", "torch")):
             # Calling numpy() on the original would make it unresizable.
             value = value.detach().to("cpu", copy=True).reshape(-1).view(sys.modules["torch"].uint8).numpy()
         if not isinstance(value, numpy.ndarray):
