@@ -6,6 +6,7 @@ import (
 	"math"
 	"slices"
 
+	"github.com/shardfeed/shardfeed/internal/rows/fingerprint"
 	"github.com/shardfeed/shardfeed/pipeline/internal/runstate"
 	"github.com/shardfeed/shardfeed/pipeline/internal/streamstate"
 	"github.com/shardfeed/shardfeed/sampler"
@@ -119,8 +120,9 @@ func consumedWithoutStreams(c sampler.Cursor, extraRows int) ([]Consumption, err
 		return nil, fmt.Errorf("sampler: the saved state is corrupt: %w", err)
 	}
 	all := make([]Consumption, len(consumed))
-	for id, source := range saved.Sources {
-		all[id] = Consumption{Name: source.Name, Rows: consumed[id].Rows, Passes: consumed[id].Passes, TooLong: source.NumDroppedDocuments()}
+	for i, each := range consumed {
+		source := saved.Sources[each.ID]
+		all[i] = Consumption{Name: source.Name, Rows: each.Rows, Passes: each.Passes, TooLong: source.NumDroppedDocuments()}
 	}
 	return all, nil
 }
@@ -169,7 +171,10 @@ func JoinCursors(cursors ...sampler.Cursor) (sampler.Cursor, error) {
 	joined := cursors[0]
 	for i, c := range cursors {
 		bookmarks = append(bookmarks, c.Bookmarks)
-		c.Bookmarks = joined.Bookmarks // each rank has its own bookmarks, so exclude them from the comparison
+		c.Bookmarks = joined.Bookmarks                                   // each rank has its own bookmarks, so exclude them from the comparison
+		if fingerprint.Trim(c.Order) == fingerprint.Trim(joined.Order) { // ranks may read different copies of the files
+			c.Order = joined.Order
+		}
 		if c != joined {
 			return sampler.Cursor{}, fmt.Errorf("pipeline: saved state %d (epoch %d, "+
 				"step %d) is from a different step or run than saved state 0 (epoch %d, step %d); "+

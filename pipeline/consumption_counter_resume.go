@@ -1,6 +1,7 @@
 package pipeline
 
 import (
+	"github.com/shardfeed/shardfeed/internal/rows/fingerprint"
 	"github.com/shardfeed/shardfeed/pipeline/internal/tally"
 	"github.com/shardfeed/shardfeed/sampler"
 )
@@ -59,7 +60,7 @@ func (c *consumptionCounter) prepareResume(saved sampler.Cursor, newPlan *sampli
 // new counter otherwise. Reusing c preserves the counts of batches that were already prefetched and will not be read
 // again.
 func (c *consumptionCounter) forPlan(p *samplingPlan) *consumptionCounter {
-	if c.steps.plan.cursor(0, 0) == p.cursor(0, 0) { // equal initial cursors mean equal steps
+	if p.matchesCursor(c.steps.plan.CursorAt(0, 0)) {
 		return c
 	}
 	return newConsumptionCounter(c.data, p)
@@ -67,8 +68,8 @@ func (c *consumptionCounter) forPlan(p *samplingPlan) *consumptionCounter {
 
 // matchesCursor reports whether p uses the same sampling order and global batch size as the saved cursor.
 func (p *samplingPlan) matchesCursor(saved sampler.Cursor) bool {
-	own := p.cursor(0, 0)
-	return saved.Order == own.Order && saved.Global == own.Global
+	own := p.CursorAt(0, 0)
+	return fingerprint.Trim(saved.Order) == fingerprint.Trim(own.Order) && saved.Global == own.Global
 }
 
 // commit applies the row and token counts that were read from the checkpoint, and returns the updated counter.

@@ -4,6 +4,7 @@ import (
 	"context"
 	"iter"
 	"sync"
+	"sync/atomic"
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/loader"
@@ -23,6 +24,7 @@ type Pipeline struct {
 	initialPlan *samplingPlan // the plan for a run that starts from the beginning
 	current     currentPlan   // the plan in use: initialPlan, or one from Resume
 	resumeMu    sync.Mutex    // held while Resume replaces current
+	epoch       atomic.Int64  // the epoch that Steps and Sampler describe
 
 	// Reading has three layers, each of which calls the next.
 	loader  *loader.Loader[*batch.Batch] // reads several steps ahead, in parallel
@@ -50,12 +52,13 @@ func (p *Pipeline) plan() *samplingPlan { return p.current.Load() }
 // [Dataset.Pack] assigns documents to rows.
 func (p *Pipeline) Plan() loader.Plan { return p.plan() }
 
-// Steps returns the number of batches that this rank reads in an epoch.
-func (p *Pipeline) Steps() int { return p.plan().steps }
+// Steps returns the number of batches that this rank reads in an epoch. If the run has resumed in the middle of an
+// epoch after files were added, the number grows when the next epoch begins.
+func (p *Pipeline) Steps() int { return p.plan().forEpoch(int(p.epoch.Load())).steps }
 
 // Sampler returns the sampler of this rank, which does not apply Config.DropLast. With Config.Accumulation, its
-// steps are optimizer steps.
-func (p *Pipeline) Sampler() sampler.Distributed { return p.plan().sampler }
+// steps are optimizer steps. Like [Pipeline.Steps], it describes the current epoch.
+func (p *Pipeline) Sampler() sampler.Distributed { return p.plan().SamplerAt(int(p.epoch.Load())) }
 
 // Epoch yields the batches of one epoch, omitting the first skip batches: see [Pipeline.Epochs].
 func (p *Pipeline) Epoch(ctx context.Context, epoch, skip int) iter.Seq2[*batch.Batch, error] {
@@ -73,7 +76,16 @@ func (p *Pipeline) Epochs(ctx context.Context, first, skip, end int) iter.Seq2[*
 		if p.set.HasStreams() { // count the delivered batches, for Consumed
 			batches = p.batches.counter.Load().trackDelivery(batches)
 		}
-		batches(yield)
+		if p.plan().withAllFiles == nil { // all epochs are equally long
+			batches(yield)
+			return
+		}
+		batches(func(b *batch.Batch, err error) bool {
+			if err == nil {
+				p.epoch.Store(int64(b.Epoch))
+			}
+			return yield(b, err)
+		})
 	}
 }
 
@@ -108,13 +120,18 @@ func (p *Pipeline) fetch(ctx context.Context, step batch.Step) (*batch.Batch, er
 // Seek notifies the streams that an iteration will start at the given step. It warns if reaching that step is
 // slow, and lets failed stream lanes retry. Epoch and Epochs call it automatically, so call it only if you use a
 // custom loader. Unlike io.Seeker, it does not set a position, because each call to Read specifies its step.
-func (p *Pipeline) Seek(epoch, skip int) { p.prepareStreams(p.plan(), epoch, skip) }
+func (p *Pipeline) Seek(epoch, skip int) {
+	p.epoch.Store(int64(epoch))
+	p.prepareStreams(p.plan(), epoch, skip)
+}
 
 // Cursor returns the position after a step. Save it with the model that was trained on the step.
 // With a [Stream], save each rank's cursor: see [JoinCursors].
+//
+// After an epoch's last batch, the cursor is still in that epoch. [Pipeline.Resume] returns the next one.
 func (p *Pipeline) Cursor(after batch.Step) sampler.Cursor {
 	plan := p.plan()
-	c := plan.cursor(after.Epoch, after.Index+1)
+	c := plan.CursorAt(after.Epoch, after.Index+1)
 	if !plan.HasStreams() {
 		return c
 	}
@@ -140,7 +157,8 @@ func (p *Pipeline) From(ctx context.Context, c sampler.Cursor, epochs int) iter.
 // Resume returns the arguments for Epochs that continue a run from a cursor. The zero Cursor starts a new run.
 // A cursor from the last batch of an epoch resumes at the start of the next epoch, also with Config.DropLast.
 // The number of ranks and the global batch size may have changed: see sampler.Distributed.Resume. A [Stream] can
-// resume with any global batch size. With Config.AllowChanges, the dataset may have changed too.
+// resume with any global batch size. The cursor has a fingerprint of the files, which may have been moved or copied.
+// Any other change to the dataset requires Config.AllowChanges.
 //
 // Call Resume before Epochs, Plan and Sampler, because it also restores settings from the cursor: the lanes
 // chosen by "streaming:auto", and the history of changes to a mixture. If it fails, the pipeline is unchanged.
@@ -159,6 +177,7 @@ func (p *Pipeline) Resume(c sampler.Cursor) (epoch, skip int, err error) {
 	if err != nil {
 		return 0, 0, err
 	}
+	p.epoch.Store(int64(at.Epoch))
 	return at.Epoch, at.Step, nil
 }
 

@@ -8,6 +8,7 @@ import (
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/base/fault"
+	"github.com/shardfeed/shardfeed/internal/rows/fingerprint"
 	"github.com/shardfeed/shardfeed/pipeline/internal/runstate"
 	"github.com/shardfeed/shardfeed/pipeline/internal/streamstate"
 	"github.com/shardfeed/shardfeed/pipeline/internal/view"
@@ -28,6 +29,28 @@ type samplingPlan struct {
 	steps    int                 // batches per epoch, after Config.DropLast and Config.Accumulation
 	splitter stepSplitter        // for Config.Accumulation
 	stream   *streamPlan         // replaces runState if there are streams; nil otherwise
+
+	files       fingerprint.Files // identifies the data in cursors
+	filesPrefix string            // files, encoded
+
+	// If files were appended in the middle of an epoch, this plan finishes that epoch, onlyEpoch, on the old files.
+	// All other epochs use the plan withAllFiles, which is nil in the usual case.
+	onlyEpoch    int
+	withAllFiles *samplingPlan
+}
+
+// forEpoch returns the plan that computes the steps of epoch.
+func (p *samplingPlan) forEpoch(epoch int) *samplingPlan {
+	if p.withAllFiles != nil && epoch != p.onlyEpoch {
+		return p.withAllFiles
+	}
+	return p
+}
+
+// setFingerprint sets the fingerprint that the plan's cursors record. sources is indexed by source ID.
+func (p *samplingPlan) setFingerprint(c Config, sources []fingerprint.Source) {
+	p.files = fingerprint.Files{Sources: sources, Selection: view.HashSelection(c.Select)}
+	p.filesPrefix = p.files.Prefix()
 }
 
 // newSamplingPlan returns the sampling plan for a new training run over dataset s.
@@ -86,6 +109,7 @@ func buildPlan(c Config, data runstate.Data, run runstate.State) (*samplingPlan,
 		return nil, err
 	}
 	p := &samplingPlan{runState: run, sampler: d, batches: d.Batches()}
+	p.setFingerprint(c, run.Fingerprints())
 	// DropLast is applied to a copy, only to count the steps. Epoch then stops after that many.
 	counted := p.batches
 	counted.DropLast = c.DropLast
@@ -108,6 +132,7 @@ func buildStreamPlan(c Config, data runstate.Data, run streamstate.Run) (*sampli
 	}
 	share := order.Deal(c.Seed, c.Rank, c.World, c.Tail) // this rank's share of the order
 	p := &samplingPlan{sampler: d, batches: d.Batches(), steps: share.Steps(), stream: &streamPlan{Run: run, rank: share}}
+	p.setFingerprint(c, run.Fingerprints())
 	if c.DropLast {
 		p.steps = order.Len() / d.Global // counts only full steps
 	}
@@ -124,16 +149,21 @@ func buildStreamPlan(c Config, data runstate.Data, run streamstate.Run) (*sampli
 // HasStreams reports whether the plan reads streams. If so, a loader keeps its prefetch depth fixed.
 func (p *samplingPlan) HasStreams() bool { return p.stream != nil }
 
-// cursor returns the checkpoint cursor for the position after batchesDone batches of the given epoch. The cursor does
-// not include the file positions of streams.
-func (p *samplingPlan) cursor(epoch, batchesDone int) sampler.Cursor {
+// CursorAt returns the checkpoint cursor for the position after batchesDone batches of the given epoch. The cursor does
+// not include the file positions of streams. Package trainer/loop calls this method and SamplerAt through an interface.
+func (p *samplingPlan) CursorAt(epoch, batchesDone int) sampler.Cursor {
+	p = p.forEpoch(epoch)
 	c := p.sampler.Cursor(epoch, batchesDone)
-	c.Order = p.splitter.Order(c.Order) // adds the accumulation settings, if any
+	c.Order = p.filesPrefix + p.splitter.Order(c.Order) // the splitter adds the accumulation settings, if any
 	return c
 }
 
+// SamplerAt returns this rank's sampler for the given epoch.
+func (p *samplingPlan) SamplerAt(epoch int) sampler.Distributed { return p.forEpoch(epoch).sampler }
+
 // Epoch yields the steps of an epoch, omitting the first skip steps.
 func (p *samplingPlan) Epoch(epoch, skip int) iter.Seq[batch.Step] {
+	p = p.forEpoch(epoch)
 	return func(yield func(batch.Step) bool) {
 		// p.batches handles neither streams nor gradient accumulation, so such steps are computed by index.
 		if p.stream != nil || p.splitter.enabled() {
@@ -157,6 +187,7 @@ func (p *samplingPlan) Epoch(epoch, skip int) iter.Seq[batch.Step] {
 // Indexed returns the number of steps in epoch, and a function that computes the step at a given index. It lets the
 // loader's workers compute steps in parallel.
 func (p *samplingPlan) Indexed(epoch int) (steps int, at func(index int) batch.Step) {
+	p = p.forEpoch(epoch)
 	if p.steps == 0 {
 		return 0, nil
 	}

@@ -2,9 +2,11 @@ package pipeline
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/shardfeed/shardfeed/internal/base/fault"
+	"github.com/shardfeed/shardfeed/internal/rows/fingerprint"
 	"github.com/shardfeed/shardfeed/pipeline/internal/runstate"
 	"github.com/shardfeed/shardfeed/sampler"
 )
@@ -17,7 +19,9 @@ import (
 // dataset contains a stream. Those two work only in optimizer steps.
 type resumer struct {
 	*openedDataset
-	initialPlan *samplingPlan // the plan for a run that starts from the beginning
+	initialPlan *samplingPlan     // the plan for a run that starts from the beginning
+	savedFiles  fingerprint.Files // the fingerprint in the cursor
+	isMidStep   bool              // whether the cursor is between two batches of an optimizer step
 }
 
 // resume returns the sampling plan and position for resuming from cursor c. Both c and the
@@ -31,7 +35,12 @@ func (r resumer) resume(c sampler.Cursor) (next *samplingPlan, at sampler.Cursor
 	if err != nil {
 		return nil, c, err
 	}
-	if saved.extraBatches > 0 {
+	r.savedFiles, r.isMidStep = saved.files, saved.extraBatches > 0
+	if saved.files.IsKnown() && saved.files.Selection != r.initialPlan.files.Selection {
+		return nil, c, fault.Optionf("sampler: Config.Select lists different rows than when the state was saved; " +
+			"restore the original selection, or start a new epoch without the saved state")
+	}
+	if r.isMidStep {
 		next, at, err = r.resumeMidStep(c, saved)
 	} else {
 		next, at, err = r.resumeAtStepBoundary(saved.cursor)
@@ -92,20 +101,14 @@ func (r resumer) resumeMidStep(c sampler.Cursor, saved optimizerPosition) (*samp
 			"restore the original settings, or load a state saved right after batch %d or %d",
 			c.Step, c.Epoch, savedSettings, settings, stepStart, stepEnd)
 	}
-	if !r.cfg.AllowChanges {
-		return r.resumeAtStepBoundary(saved.cursor)
-	}
-	// Changes cannot take effect within an optimizer step, so continue with a copy that disallows them.
-	strict := resumer{openedDataset: new(*r.openedDataset), initialPlan: r.initialPlan}
-	strict.cfg.AllowChanges = false
-	next, at, err := strict.resumeAtStepBoundary(saved.cursor)
-	if err != nil {
+	next, at, err := r.resumeAtStepBoundary(saved.cursor)
+	if err != nil && r.cfg.AllowChanges {
 		return nil, c, fault.Optionf("sampler: cannot resume in the middle of an optimizer step (after batch %d of epoch %d): %w; "+
 			"Config.AllowChanges applies only between optimizer steps, "+
 			"so if the dataset has changed, load a state saved right after batch %d or %d",
 			c.Step, c.Epoch, err, stepStart, stepEnd)
 	}
-	return next, at, nil
+	return next, at, err
 }
 
 // stepBounds returns the range [start, end) of batch indices that make up the current optimizer step.
@@ -152,10 +155,15 @@ func (r resumer) checkSettings(c sampler.Cursor) error {
 	return err
 }
 
-// checkChanges returns an error that lists the given dataset changes, unless there are none or Config.AllowChanges is
-// set.
-func (r resumer) checkChanges(changes []string) error {
-	if len(changes) == 0 || r.cfg.AllowChanges {
+// checkChanges returns an error that lists the given dataset changes, unless there are none or Config.AllowChanges
+// permits them. In the middle of an optimizer step, it permits only fileChanges, which leave that step as it is.
+func (r resumer) checkChanges(changes, fileChanges []string) error {
+	if !r.cfg.AllowChanges {
+		changes = slices.Concat(fileChanges, changes)
+	} else if !r.isMidStep {
+		return nil
+	}
+	if len(changes) == 0 {
 		return nil
 	}
 	return fault.Optionf("%s; to resume with these changes, set Config.AllowChanges", strings.Join(changes, "; "))

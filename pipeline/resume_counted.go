@@ -35,25 +35,57 @@ func (r resumer) resumeWithoutStreams(c sampler.Cursor) (*samplingPlan, sampler.
 		return r.resumeFromHistory(c)
 	}
 	at, mismatch := r.strictResumePosition(c)
-	if mismatch == nil { // the usual case
+	if mismatch == nil && r.savedFiles.Mismatch(r.initialPlan.files) == "" { // the usual case
 		return r.initialPlan, at, nil
 	}
-	if r.cfg.Sampler != nil || r.cfg.Select != nil { // with these options, the dataset must be unchanged
-		return nil, c, mismatch
+	if !r.canUseHistory(c) {
+		if mismatch == nil {
+			mismatch = r.checkFilesOfFixedOrder(c, at)
+		}
+		return r.initialPlan, at, mismatch
 	}
 	// The dataset may have changed in a way that the run state supports.
 	next, at, err := r.resumeFromHistory(c)
-	isGenericMismatch := errors.Is(err, runstate.ErrMismatch)
-	singleSourceChanged := isGenericMismatch && !r.initialPlan.runState.IsMixture()
-	unrecognizedOrder := errors.Is(err, runstate.ErrUnknownOrder)
-	if unrecognizedOrder || singleSourceChanged { // the error from strictResumePosition is more informative
+	singleSourceChanged := errors.Is(err, runstate.ErrMismatch) && !r.initialPlan.runState.IsMixture()
+	if singleSourceChanged && mismatch != nil { // the error from strictResumePosition is more informative
 		return nil, c, mismatch
 	}
 	return next, at, err
 }
 
-// strictResumePosition returns the position at which to resume from cursor c. It returns an error if the dataset or
-// the sampling order has changed since c was saved.
+// canUseHistory reports whether the run state can describe the sampling order of cursor c.
+func (r resumer) canUseHistory(c sampler.Cursor) bool {
+	_, err := runstate.Parse(c.Order)
+	return r.cfg.Sampler == nil && r.cfg.Select == nil && !errors.Is(err, runstate.ErrUnknownOrder)
+}
+
+// checkFilesOfFixedOrder returns an error unless a run whose order cannot be adapted, such as that of a custom sampler,
+// can resume from cursor c although its files have changed. at is the position at which it would resume.
+func (r resumer) checkFilesOfFixedOrder(c, at sampler.Cursor) error {
+	const label = "the dataset"
+	change := r.set.Fingerprint().ChangeSince(r.savedFiles.Source(0))
+	if err := runstate.CheckFileChange(label, change, r.cfg.Select != nil || runstate.SelectsRows(r.set)); err != nil {
+		return fmt.Errorf("sampler: %w", err)
+	}
+	description := runstate.DescribeFileChange(label, change)
+	if r.initialPlan.sampler.Order.Len() == 0 { // the caller chooses the rows, so only it knows where an epoch ends
+		at = c
+	}
+	isMidEpoch := at.Step > 0 || r.isMidStep
+	if keepsOldRows := change.KeepsRows || change.Appended; isMidEpoch && !keepsOldRows {
+		return fmt.Errorf("sampler: %s; restore the original files, or start epoch %d without the saved state", description, at.Epoch+1)
+	}
+	if err := r.checkChanges(nil, []string{description}); err != nil {
+		return fmt.Errorf("sampler: %w", err)
+	}
+	if isMidEpoch {
+		r.cfg.warnResume(runstate.SameRowsWarning(label, change))
+	}
+	return nil
+}
+
+// strictResumePosition returns the position at which to resume from cursor c. It returns an error if the description
+// of the dataset or the sampling order has changed since c was saved. It does not compare the files.
 func (r resumer) strictResumePosition(c sampler.Cursor) (sampler.Cursor, error) {
 	d := r.initialPlan.sampler // a copy, so changing it does not affect the plan
 	globalChanged := c.Global > 0 && c.Global != d.Global
@@ -68,7 +100,8 @@ func (r resumer) strictResumePosition(c sampler.Cursor) (sampler.Cursor, error) 
 	savedHasDescription := found && r.cfg.Sampler == nil // the name of a custom order may itself contain " over "
 	currentHasDescription := d.Data != ""
 	if currentHasDescription || savedHasDescription {
-		if err := r.set.CheckDescription(savedData, r.cfg.Warn); err != nil {
+		isIdentified := r.savedFiles.Source(0).IsKnown() && r.set.HasOnlyFiles()
+		if err := r.set.CheckDescription(savedData, !isIdentified, r.cfg.Warn); err != nil {
 			return c, err
 		}
 		c.Order, d.Data = savedOrder, "" // the datasets match, so remove both descriptions
@@ -92,11 +125,13 @@ func (r resumer) resumeFromHistory(c sampler.Cursor) (*samplingPlan, sampler.Cur
 	if err := r.checkSettings(c); err != nil {
 		return nil, c, err
 	}
+	saved.SetFingerprints(r.savedFiles)
 	at := r.samplePosition(c, saved.Length())
 	data := r.cfg.samplingInput(r.set)
+	data.MidStep = r.isMidStep
 	resumed, err := saved.Continue(data, at)
 	if err == nil {
-		err = r.checkChanges(resumed.Changes)
+		err = r.checkChanges(resumed.Changes, resumed.FileChanges)
 	}
 	if fault.KindOf(err) == fault.BatchMismatch {
 		return nil, c, fmt.Errorf("sampler: the saved state has global batch size %d, but the current size is %d: %w",
@@ -106,8 +141,18 @@ func (r resumer) resumeFromHistory(c sampler.Cursor) (*samplingPlan, sampler.Cur
 		return nil, c, fmt.Errorf("sampler: the saved state is from a different dataset: %w", r.addCompatibilityHint(err))
 	}
 	plan, err := buildPlan(r.cfg, data, resumed.State)
+	if err == nil && resumed.OldRows > 0 { // the saved epoch finishes with the saved state, on the old files
+		withAllFiles := plan
+		data.Set = r.set.RowRange(0, resumed.OldRows)
+		if plan, err = buildPlan(r.cfg, data, saved); err == nil {
+			plan.onlyEpoch, plan.withAllFiles = at.Epoch, withAllFiles
+		}
+	}
 	if err != nil {
 		return nil, c, fmt.Errorf("sampler: the saved state does not match the dataset: %w", err)
+	}
+	if resumed.EndsEpoch {
+		at = runstate.EpochPosition{Epoch: at.Epoch + 1}
 	}
 	return r.finishResume(plan, c, at, resumed.Warnings)
 }

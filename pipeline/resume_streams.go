@@ -44,6 +44,7 @@ func (r resumer) resumeWithStreams(c sampler.Cursor) (*samplingPlan, sampler.Cur
 	if err != nil {
 		return nil, c, err
 	}
+	saved.state.SetFingerprints(r.savedFiles)
 	if err := r.checkSettings(c); err != nil {
 		return nil, c, err
 	}
@@ -71,7 +72,7 @@ func (r resumer) rebuildStreamPlan(saved streamCursor) (*samplingPlan, streamsta
 	if err != nil {
 		return nil, comparison, err
 	}
-	if err := r.checkChanges(comparison.Changes); err != nil {
+	if err := r.checkChanges(comparison.Changes, nil); err != nil {
 		return nil, comparison, err
 	}
 	continued, err := buildStreamPlan(r.cfg, data.Data, comparison.Run)

@@ -4,6 +4,7 @@ import (
 	"strings"
 
 	"github.com/shardfeed/shardfeed/internal/rows/accumulation"
+	"github.com/shardfeed/shardfeed/internal/rows/fingerprint"
 	"github.com/shardfeed/shardfeed/pipeline/internal/runstate"
 	"github.com/shardfeed/shardfeed/pipeline/internal/streamstate"
 	"github.com/shardfeed/shardfeed/sampler"
@@ -14,7 +15,7 @@ import (
 type SavedOrder struct {
 	// Accumulation is the number of batches in an optimizer step, at least 1.
 	Accumulation int
-	// Optimizer is the Order string without its gradient accumulation settings.
+	// Optimizer is the Order string without its fingerprint of the files and its gradient accumulation settings.
 	Optimizer string
 	// Data is the string's description of the dataset, from " over " to the end. It is empty for a table without
 	// operations, and for a dataset with a [Stream].
@@ -30,8 +31,8 @@ type SavedOrder struct {
 // ParseOrder parses the Order of a cursor. It does not validate the string; [Pipeline.Resume] does. An
 // unrecognized string is treated as the name of an order.
 func ParseOrder(text string) SavedOrder {
-	// Strip the gradient accumulation settings, if there are any.
-	settings, remainder, err := accumulation.Parse(text)
+	// Strip the fingerprint and the gradient accumulation settings, if there are any.
+	settings, remainder, err := accumulation.Parse(fingerprint.Trim(text))
 	if err != nil { // Resume will report the error
 		return SavedOrder{Accumulation: 1, Optimizer: text}
 	}
@@ -57,16 +58,21 @@ type optimizerPosition struct {
 	cursor       sampler.Cursor     // the position after the last completed optimizer step
 	extraBatches int                // the number of batches consumed since that step
 	accumulation accumulation.Shape // the gradient accumulation settings of the saved run
+	files        fingerprint.Files  // the fingerprint of the saved run's files
 }
 
 // toOptimizerPosition converts the position of c from batches to optimizer steps, using the gradient accumulation
-// settings stored in c.
+// settings stored in c. The resulting cursor's Order has neither those settings nor the fingerprint.
 func toOptimizerPosition(c sampler.Cursor) (optimizerPosition, error) {
-	shape, order, err := accumulation.Parse(c.Order)
+	files, order, err := fingerprint.Cut(c.Order)
 	if err != nil {
 		return optimizerPosition{}, err
 	}
-	at := optimizerPosition{cursor: c, accumulation: shape}
+	shape, order, err := accumulation.Parse(order)
+	if err != nil {
+		return optimizerPosition{}, err
+	}
+	at := optimizerPosition{cursor: c, accumulation: shape, files: files}
 	at.cursor.Order = order
 	if c.Step > 0 { // step 0 needs no conversion, and sampler.Distributed.Resume will reject a negative step
 		at.cursor.Step, at.extraBatches = shape.Steps(c.Step)

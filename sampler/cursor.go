@@ -8,6 +8,7 @@ import (
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/base/fault"
 	"github.com/shardfeed/shardfeed/internal/base/intmath"
+	"github.com/shardfeed/shardfeed/internal/rows/fingerprint"
 )
 
 // Cursor is a position in training, to be saved in a checkpoint. It records that the first Step steps
@@ -78,6 +79,7 @@ func (d Distributed) Resume(c Cursor) (Cursor, error) {
 	if c == (Cursor{}) {
 		return d.Cursor(0, 0), nil
 	}
+	c.Order = fingerprint.Trim(c.Order) // a pipeline's cursor also identifies its files, which a sampler cannot see
 	if err := d.checkCursor(c); err != nil {
 		return Cursor{}, err
 	}

@@ -1,19 +1,51 @@
 package shards
 
 import (
+	"context"
 	"iter"
 	"path"
 	"path/filepath"
 	"strings"
 
 	"github.com/shardfeed/shardfeed/internal/files/slashpath"
+	"github.com/shardfeed/shardfeed/internal/rows/fingerprint"
 	"github.com/shardfeed/shardfeed/shards/internal/discover"
+	"github.com/shardfeed/shardfeed/shards/internal/format"
+	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
 // Files yields the name and size of each data file, in row order. The results are the same on every machine,
 // with or without an index. Names are relative to the dataset's directory or prefix or, for a glob pattern,
 // to the directory of the first match.
 func (t *Table) Files() iter.Seq2[string, int64] { return t.files }
+
+// newFingerprintListing returns the files that a saved position's fingerprint covers.
+func newFingerprintListing(ctx context.Context, found *discover.Found) *fingerprint.Listing {
+	if x := found.Index; x != nil && x.NumListed() > 0 {
+		inventory := x.Files
+		file := func(i int) (string, int64) { return inventory.Names[i], inventory.Sizes[i] }
+		return &fingerprint.Listing{Len: x.NumListed(), File: file, Stem: trimExtension}
+	}
+	files := found.Files
+	listing := &fingerprint.Listing{Len: len(files), Stem: trimExtension}
+	listing.File = func(i int) (string, int64) { return files[i].Name, files[i].Size }
+	// On a mounted bucket, each excerpt would start a download of many megabytes.
+	if len(files) > 0 && !isRemote(found) && !source.MountOf(ctx, files[0].Name).Bucket {
+		listing.Open = func(i int) (fingerprint.File, error) { return source.Open(ctx, files[i]) }
+	}
+	return listing
+}
+
+// trimExtension returns name without its extension and compression suffix. An extension begins with a letter and has
+// no punctuation, so the numbers in log.20260301 and train.tfrecord-00001 are kept.
+func trimExtension(name string) string {
+	name = format.TrimCompression(name)
+	extension := strings.TrimPrefix(path.Ext(name), ".")
+	if extension == "" || extension[0] <= '9' || strings.ContainsAny(extension, "-_") {
+		return name
+	}
+	return name[:len(name)-len(extension)-1]
+}
 
 func listFiles(found *discover.Found) iter.Seq2[string, int64] {
 	if x := found.Index; x != nil && x.NumListed() > 0 {

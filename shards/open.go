@@ -98,6 +98,7 @@ func Open(path string, opts Options) (*Table, error) {
 	t.setTraits(path, found, given)
 	t.checkNestedFill(path, given.withDefaults())
 	t.traits.HasUnknownTime = hasUnknownTime
+	t.traits.Files = newFingerprintListing(opts.Context, found)
 	hasClasses := slices.ContainsFunc(t.columns, func(c Column) bool { return len(c.Classes) > 0 })
 	t.byClass = hasClasses && found.Format != nil && found.Format.ImageFolder
 	t.exact = newExactCopier(t, path, found, given)

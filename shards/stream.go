@@ -98,6 +98,7 @@ func newStream(path string, opts Options, mode openMode, cfg scan.Config) (_ *St
 		loadHistograms: func(context.Context) ([]histogram.Shard, error) { return nil, nil },
 		categories:     s.inner.Categories(),
 	}
+	s.template.traits.Files = newFingerprintListing(opts.Context, found)
 	s.byClass = s.inner.Format.Folder && len(found.Classes) > 1
 	if s.inner.Head != nil {
 		s.template.setColumnTraits(s.inner.Head)

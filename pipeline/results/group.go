@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/pipeline"
 	"github.com/shardfeed/shardfeed/sampler"
 )
@@ -90,7 +89,7 @@ func checkRanksAgree(ctx context.Context, group Group, data *pipeline.Pipeline, 
 		Cursor                                  sampler.Cursor // contains the order, the seed and the global batch size
 		Steps                                   int
 	}
-	all, err := exchange(ctx, group, settings{in.Listing, in.Contents, in.Fingerprint, in.Options, data.Cursor(batch.Step{}), data.Steps()}, nil)
+	all, err := exchange(ctx, group, settings{in.Listing, in.Contents, in.Fingerprint, in.Options, cursorAfter(data, 0), data.Steps()}, nil)
 	if err != nil {
 		return 0, err
 	}

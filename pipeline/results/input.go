@@ -7,10 +7,13 @@ import (
 	"fmt"
 	"io/fs"
 
+	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/files/resultdir"
 	"github.com/shardfeed/shardfeed/internal/files/slashpath"
+	"github.com/shardfeed/shardfeed/internal/rows/fingerprint"
 	"github.com/shardfeed/shardfeed/pipeline"
 	"github.com/shardfeed/shardfeed/pipeline/internal/filesum"
+	"github.com/shardfeed/shardfeed/sampler"
 	"github.com/shardfeed/shardfeed/shards"
 )
 
@@ -145,4 +148,12 @@ func (in *inputFingerprint) describeChange(saved inputFingerprint) string {
 		return "a file has a new timestamp, so it was modified or copied"
 	}
 	return ""
+}
+
+// cursorAfter returns the position of data after the given step. It omits the pipeline's fingerprint of the files,
+// because inputFingerprint covers all their contents.
+func cursorAfter(data *pipeline.Pipeline, step int) sampler.Cursor {
+	c := data.Cursor(batch.Step{Index: step})
+	c.Order = fingerprint.Trim(c.Order)
+	return c
 }

@@ -206,7 +206,7 @@ func (j *job) finishStep(ctx context.Context, step int, lines []byte) error {
 	if err != nil || j.out == nil {
 		return err
 	}
-	if err := j.out.addStep(linesByRank, j.data.Cursor(batch.Step{Index: step})); err != nil {
+	if err := j.out.addStep(linesByRank, cursorAfter(j.data, step)); err != nil {
 		return err
 	}
 	if time.Since(j.out.committedAt) >= j.Interval {

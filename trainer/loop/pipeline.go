@@ -44,7 +44,7 @@ func (r *Run) applyPipelineSettings(g trainer.Group) error {
 		return errors.New("loop: Run.Order does not match the sampler of the pipeline in Run.Data; omit Run.Order")
 	}
 	r.Order = order
-	if batches := accumulationShape(p).Batches; batches > 1 {
+	if batches := accumulationShape(p, 0).Batches; batches > 1 {
 		if r.DDP.Accumulate != 0 && r.DDP.Accumulate != batches {
 			return fmt.Errorf("loop: Run.DDP.Accumulate (%d) does not match Config.Accumulation (%d) of the "+
 				"pipeline in Run.Data; omit DDP.Accumulate", r.DDP.Accumulate, batches)
@@ -93,7 +93,7 @@ func checkTestPipeline(p pipeline, g trainer.Group) error {
 		return err
 	}
 	shortened := hasStreams(p) && d.Order.Len() < p.Len() // a stream's epoch is already truncated to whole steps
-	if dropsLast(p) && (p.Steps()/accumulationShape(p).Batches < d.Steps() || shortened) {
+	if dropsLast(p) && (p.Steps()/accumulationShape(p, 0).Batches < d.Steps() || shortened) {
 		return errors.New("loop: the pipeline in Run.Test drops its last batch, " +
 			"but evaluation must include every sample; omit Config.DropLast")
 	}

@@ -20,6 +20,7 @@ type Start struct {
 
 	dropLast        bool
 	batchesPerEpoch int // set only if the data is a pipeline with Config.Accumulation
+	addedBatches    int // the batches that each later epoch has beyond those of At.Epoch, which reads fewer files
 	pending         pendingWork
 }
 
@@ -43,7 +44,7 @@ func (s Start) TotalUpdates(order sampler.Distributed, epochs, accumulate int) i
 	accumulate = max(1, accumulate)
 	updates := func(steps int) int { return (steps + accumulate - 1) / accumulate }
 	steps := cmp.Or(s.batchesPerEpoch, epochSteps(order, s.dropLast))
-	return s.Updates + updates(steps-s.At.Step) + (epochs-s.At.Epoch-1)*updates(steps)
+	return s.Updates + updates(steps-s.At.Step) + (epochs-s.At.Epoch-1)*updates(steps+s.addedBatches)
 }
 
 // FindStart returns the start of a run with this order: the newest checkpoint
@@ -109,8 +110,11 @@ func findStart(dir string, data Resumer, dropLast bool) (Start, error) {
 		return Start{}, fmt.Errorf("checkpoint %s: %w", dir, err)
 	}
 	// A pipeline's Resume handles its own Config.DropLast. This is for Run.DropLast, which no Resumer knows about.
-	if step > 0 && step >= epochBatches(data, data.Sampler(), dropLast) { // only the dropped step is left
+	if step > 0 && step >= epochBatches(data, data.Sampler(), dropLast, epoch) { // only the dropped step is left
 		epoch, step = epoch+1, 0
+		if p, ok := data.(streamPipeline); ok && !p.HasStreams() {
+			p.Seek(epoch, step) // so that Sampler describes that epoch
+		}
 	}
 	start := startAt(data, epoch, step, dropLast)
 	start.Resumed = true
@@ -122,11 +126,11 @@ func findStart(dir string, data Resumer, dropLast bool) (Start, error) {
 
 // startAt returns a Start positioned after the first batchesDone batches of the given epoch.
 func startAt(data Resumer, epoch, batchesDone int, dropLast bool) Start {
-	order, shape := data.Sampler(), accumulationShape(data)
-	start := Start{At: order.Cursor(epoch, batchesDone), dropLast: dropLast}
-	start.At.Order = shape.Order(start.At.Order)
+	order, shape := data.Sampler(), accumulationShape(data, epoch)
+	lengths := newEpochLengths(data, order, dropLast, epoch)
+	start := Start{At: cursorAt(data, order, shape, epoch, batchesDone), dropLast: dropLast, addedBatches: lengths.later - lengths.first}
 	if shape.Batches > 1 {
-		start.batchesPerEpoch = epochBatches(data, order, dropLast)
+		start.batchesPerEpoch = lengths.first
 	}
 	return start
 }

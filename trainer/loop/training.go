@@ -22,7 +22,7 @@ import (
 type training struct {
 	Run
 	group          trainer.Group
-	stepsPerEpoch  int
+	lengths        epochLengths
 	shape          accumulation.Shape // how Run.Data splits steps for gradient accumulation
 	ddp            *trainer.DDP[*batch.Batch]
 	testBatches    pinned.Source
@@ -74,8 +74,8 @@ func (t *training) begin(ctx context.Context) error {
 	}
 	t.classConflicts = t.findClassConflicts()
 	t.position = start.At
-	t.shape = accumulationShape(t.Data)
-	t.stepsPerEpoch = epochBatches(t.Data, t.Order, t.DropLast)
+	t.shape = accumulationShape(t.Data, start.At.Epoch)
+	t.lengths = newEpochLengths(t.Data, t.Order, t.DropLast, start.At.Epoch)
 	t.finalUpdate = t.totalUpdates(start)
 	t.stopSignal = newStopSignal(t.Stop, t.DDP.Stop)
 	if t.ddp, err = trainer.New(ctx, t.group, t.Model, t.Optimizer, t.ddpConfig(start)); err != nil {
@@ -205,7 +205,7 @@ func (t *training) finalResult() Result {
 		return result
 	}
 	result.Epochs, result.Updates, result.DDP = t.position.Epoch, t.ddp.Steps(), t.ddp.Stats()
-	if t.position.Step > 0 && t.position.Step == t.stepsPerEpoch { // OnStep has ended the run at the last step of an epoch
+	if t.position.Step > 0 && t.position.Step == t.lengths.of(t.position.Epoch) { // OnStep has ended the run at the last step of an epoch
 		result.Epochs++
 	}
 	isBetweenEpochs := t.position.Step == 0 && result.Updates < t.finalUpdate
@@ -225,13 +225,13 @@ func (t *training) step(ctx context.Context, b *batch.Batch) (err error) {
 	} else {
 		loss, err = t.ddp.StepEmpty(ctx)
 	}
-	if err == nil && b.Index == t.stepsPerEpoch-1 && t.ddp.Pending() > 0 {
+	if err == nil && b.Index == t.lengths.of(b.Epoch)-1 && t.ddp.Pending() > 0 {
 		loss, err = t.ddp.Flush(ctx)
 	}
 	if err != nil {
 		return err
 	}
-	t.position = t.cursorAt(b.Epoch, b.Index+1)
+	t.moveTo(b.Epoch, b.Index+1)
 	t.result.Rows += b.Rows()
 	updated := t.ddp.Steps() > before
 	if updated {
@@ -259,9 +259,12 @@ func (t *training) logInfo(message string, args ...any) {
 // afterStep saves a checkpoint if one is due, and ends the epoch after its last
 // step. It saves first, so that nothing is lost if the evaluation fails.
 func (t *training) afterStep(ctx context.Context, epoch int) error {
-	ended := t.position.Step == t.stepsPerEpoch
+	ended := t.position.Step == t.lengths.of(epoch)
 	if ended {
-		t.position = t.cursorAt(epoch+1, 0)
+		t.moveTo(epoch+1, 0)
+		if p, ok := t.Data.(streamPipeline); ok && t.lengths.of(epoch) != t.lengths.later {
+			p.Seek(epoch+1, 0) // so that the pipeline's Steps includes the added files
+		}
 	}
 	if t.ddp.Pending() > 0 { // still accumulating gradients, which is never the case at the end of an epoch
 		return nil

@@ -8,6 +8,8 @@ import (
 	"reflect"
 	"slices"
 	"time"
+
+	"github.com/shardfeed/shardfeed/internal/rows/fingerprint"
 )
 
 // Traits holds the metadata for the batches of one source. The zero value means that nothing is known. The maps are
@@ -34,6 +36,8 @@ type Traits struct {
 	// HasUnknownTime is true if the files are on a mount that does not report real modification times. Results
 	// computed from their rows must not be cached for a later run.
 	HasUnknownTime bool
+	// Files lists the files of the table, for the fingerprint in a saved position. It is nil for data without files.
+	Files *fingerprint.Listing
 	// Unnumbered is true if the batch was built without sample indices, as batch.FromStructs allows, so that its rows
 	// are numbered from 0.
 	Unnumbered bool

@@ -14,7 +14,10 @@ const Unknown = -1
 
 // Consumption is the number of rows that a run has consumed from a source, and the number of complete passes over it.
 // Either may be Unknown.
-type Consumption struct{ Rows, Passes int }
+type Consumption struct {
+	Rows, Passes int
+	ID           int // the source's ID, or that of its latest replacement
+}
 
 // Consumed returns how much of each source the run has consumed. Skipped and dropped rows count as consumed, since
 // they are not tracked.
@@ -41,14 +44,37 @@ func (s State) Consumed(seed uint64, globalBatchSize int, pos EpochPosition, ext
 	// A streaming mixture chooses a source separately for each slot (row of the global batch). In the middle of an
 	// optimizer step, the position does not tell which slots the ranks have read, and hence which sources.
 	mixesBySlot := slots > 0 && s.IsMixture()
-	if isPositionUnknown || (isMidStep && mixesBySlot) {
-		return slices.Repeat([]Consumption{{Rows: Unknown, Passes: Unknown}}, len(s.Sources)), nil
-	}
 	all := make([]Consumption, len(s.Sources))
 	for id, source := range s.Sources {
 		all[id] = source.consumption(id, drawn)
+		if isPositionUnknown || (isMidStep && mixesBySlot) {
+			all[id].Rows, all[id].Passes = Unknown, Unknown
+		}
 	}
-	return all, nil
+	return s.mergeReplacedSources(all), nil
+}
+
+// mergeReplacedSources adds the counts of each source that has replaced another one to those of the original, which
+// keeps its place in the list. byID has the counts of all sources.
+func (s State) mergeReplacedSources(byID []Consumption) (merged []Consumption) {
+	add := func(a, b int) int {
+		if a == Unknown || b == Unknown {
+			return Unknown
+		}
+		return a + b
+	}
+	isMerged := map[int]bool{}
+	for id, total := range byID {
+		if isMerged[id] {
+			continue
+		}
+		for next := s.Sources[id].ReplacedBy; next != 0; next = s.Sources[next].ReplacedBy {
+			isMerged[next] = true
+			total = Consumption{Rows: add(total.Rows, byID[next].Rows), Passes: add(total.Passes, byID[next].Passes), ID: next}
+		}
+		merged = append(merged, total)
+	}
+	return merged
 }
 
 // numSlots returns globalBatchSize if the run uses a streaming sampling order, and 0 otherwise. In a streaming order,
@@ -90,6 +116,7 @@ func (s State) sampleCounts(seed uint64, numSlots int, pos EpochPosition) ([]map
 //
 // If rows were appended to the source, they extend the pass that was in progress at the time.
 func (s Source) consumption(sourceID int, countsByStage []map[int]int) (c Consumption) {
+	c.ID = sourceID
 	inCurrentPass := 0
 	for stage, samples := range countsByStage {
 		c.Rows += samples[sourceID]

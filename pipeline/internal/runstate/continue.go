@@ -21,7 +21,14 @@ type EpochPosition struct{ Epoch, Position int }
 // Next is the result of [State.Continue].
 type Next struct {
 	State
-	Changes  []string // descriptions of the differences that need Config.AllowChanges
+	Changes []string // descriptions of the differences that need Config.AllowChanges
+	// FileChanges is like Changes, for changes to the files that leave the remaining steps of the epoch as they are.
+	FileChanges []string
+	// EndsEpoch is true if the saved epoch cannot continue on the current files, so the run moves to the next one.
+	EndsEpoch bool
+	// OldRows is set if files were appended in the middle of an epoch. That epoch finishes with the saved State, on
+	// the first OldRows rows.
+	OldRows  int
 	Warnings Warnings
 }
 
@@ -57,6 +64,9 @@ type reconciler struct {
 	result Next // the state to resume with, and any changes and warnings
 }
 
+// isMidEpoch reports whether the run resumes after the first batch of an epoch.
+func (r *reconciler) isMidEpoch() bool { return r.resumeAt.Position > 0 || r.data.MidStep }
+
 // recordChange records a dataset change that the user must permit with Config.AllowChanges.
 func (r *reconciler) recordChange(format string, args ...any) {
 	r.result.Changes = append(r.result.Changes, fmt.Sprintf(format, args...))
@@ -88,6 +98,9 @@ const singleLabel = "the dataset"
 func (r *reconciler) resumeSingleDataset() error {
 	saved, current := r.saved.Sources[0], r.current.Sources[0]
 	r.result.State = r.current
+	if change := r.data.Set.Fingerprint().ChangeSince(saved.fingerprint); change.Mismatch != "" {
+		return r.resumeOnChangedFiles(saved, current, change)
+	}
 	if !slices.Equal(saved.Facts, current.Facts) {
 		return r.checkDatasetGrowth(saved, current)
 	}
@@ -114,10 +127,14 @@ func (r *reconciler) resumeSingleDataset() error {
 // rows were only appended, the run resumes between epochs, and the type of sampling order (such as shuffled or
 // streaming) is unchanged.
 func (r *reconciler) checkDatasetGrowth(saved, current Source) error {
-	midEpoch := r.resumeAt.Position > 0
-	if err := r.checkGrowth(singleLabel, saved, current, midEpoch); err != nil {
+	if err := r.checkGrowth(singleLabel, saved, current, r.isMidEpoch()); err != nil {
 		return err
 	}
+	return r.checkOrderFamily(saved)
+}
+
+// checkOrderFamily returns an error if a single dataset has another type of sampling order than it was saved with.
+func (r *reconciler) checkOrderFamily(saved Source) error {
 	order, err := r.data.describeOrder(r.data.Set, r.data.Set.Rows(), nil) // nil chooses new lanes
 	if err != nil {
 		return err

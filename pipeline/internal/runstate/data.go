@@ -25,6 +25,7 @@ type Data struct {
 	Global, World int  // the global batch size and the world size
 	Selected      bool // whether pipeline.Config.Select is set
 	Accumulates   bool // whether a step is split into several batches
+	MidStep       bool // whether the run resumes between two batches of such a step
 }
 
 // Sources returns the datasets in the mixture, or a single entry if d is not a mixture.

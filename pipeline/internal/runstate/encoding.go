@@ -98,6 +98,11 @@ func (s State) validate() error {
 	if len(s.Stages) == 0 {
 		return errors.New("the saved history of dataset settings is empty")
 	}
+	for id, source := range s.Sources {
+		if next := source.ReplacedBy; next != 0 && (next <= id || next >= len(s.Sources)) {
+			return fmt.Errorf("source %d was replaced by unknown source %d", id, next)
+		}
+	}
 	for i, stage := range s.Stages {
 		isMalformed := stage.Length < 0 || len(stage.Components) == 0
 		// Alone means a single dataset rather than a mixture. Only a run's first stage can be Alone.

@@ -24,28 +24,37 @@ const newSourceAdvice = "restrict the dataset to its original files and rows, an
 // savedRows is its original row count.
 func (r *reconciler) checkSourceGrowth(id int, saved, current Source, set *view.Set) (savedRows int, err error) {
 	label := saved.label(id)
-	if hasMoved(saved, current) || saved.Files.differsFrom(set) {
+	if !startsWithSavedFiles(saved, current, set) {
 		return 0, fmt.Errorf("%s has changed since the state was saved: its file list no longer starts with "+
-			"the original files at their original paths (saved: [%s], current: [%s]); %s", label, saved.summary(), current.summary(), newSourceAdvice)
+			"the original files (saved: [%s], current: [%s]); %s", label, saved.summary(), current.summary(), newSourceAdvice)
 	}
 	wasInMixture := r.saved.lastStage().componentIndex(id) >= 0
-	midEpoch := r.resumeAt.Position > 0 && wasInMixture
+	// With a fingerprint, the old rows are known to be intact, so the source can finish them at any position.
+	midEpoch := r.resumeAt.Position > 0 && wasInMixture && !saved.fingerprint.IsKnown()
 	if err := r.checkGrowth(label, saved, current, midEpoch); err != nil {
 		return 0, err
 	}
-	// The facts of a source that reads files directly are its row count, and possibly its format and hash types.
-	isDerived := slices.ContainsFunc(current.Facts[1:], func(f Fact) bool { return !f.isTopLevel(readOption) })
-	if isDerived {
+	if !current.readsFilesDirectly() {
 		return 0, fmt.Errorf("%s has grown since the state was saved (saved: [%s], current: [%s]), "+
 			"but rows cannot be added to a mixture source that is packed, concatenated or otherwise derived; %s",
 			label, saved.summary(), current.summary(), newSourceAdvice)
 	}
 	savedRows = saved.Facts[0].count
-	if saved.Files == (FilesFingerprint{}) { // the saved state has no fingerprint of the files
+	if !saved.fingerprint.IsKnown() && saved.Files == (releasedFiles{}) {
 		r.warnInexact("%s has grown since the state was saved, and its first %d rows are assumed to be the original rows; "+
 			"if a new file sorts before an original file, some rows will be repeated", label, savedRows)
 	}
 	return savedRows, nil
+}
+
+// startsWithSavedFiles reports whether set, the source's opened dataset, may begin with the files that it was saved
+// with.
+func startsWithSavedFiles(saved, current Source, set *view.Set) bool {
+	if !saved.fingerprint.IsKnown() {
+		return !hasMoved(saved, current) && !saved.Files.differsFrom(set)
+	}
+	change := set.Fingerprint().ChangeSince(saved.fingerprint)
+	return change.Mismatch == "" || change.Appended
 }
 
 // checkGrowth records that a source has grown since the checkpoint. It returns an error unless all of these are true:
@@ -103,10 +112,9 @@ func diffSources(saved, current Source) (diff sourceDiff) {
 // row indices, so appending rows would invalidate them. tableFact is the table's entry in the dataset description.
 func (s Source) usesRowIndices(tableFact Fact) bool {
 	return slices.ContainsFunc(s.Facts, func(f Fact) bool {
-		refersToRows := f.kind == selection || f.kind == mixtureWeights
 		// Fact.source is a path through nested sources, such as "source 1: source 0: ".
 		enclosesTable := strings.HasPrefix(tableFact.source, f.source)
-		return refersToRows && enclosesTable
+		return f.refersToRows() && enclosesTable
 	})
 }
 

@@ -29,7 +29,7 @@ func (r *reconciler) matchSourceIDs() (ids []int, err error) {
 	for i, source := range r.current.Sources {
 		id := -1 // stays -1 for a new source
 		if byName {
-			id = slices.IndexFunc(r.saved.Sources, func(s Source) bool { return s.Name == source.Name })
+			id = slices.IndexFunc(r.saved.Sources, func(s Source) bool { return s.Name == source.Name && s.ReplacedBy == 0 })
 		} else if i < len(savedMixture) {
 			id = savedMixture[i].ID
 		}
@@ -70,16 +70,16 @@ func (r *reconciler) assignIDsForNewMixture() (ids []int, err error) {
 }
 
 // findSavedDataset returns the index of the current mixture source that corresponds to the checkpoint's only dataset.
-// It looks for equal row counts and settings, prefers equal paths, and falls back to index 0. If the match is
-// ambiguous, candidates is the number of matching sources.
+// It looks for equal row counts, settings and files, and falls back to index 0. Without a fingerprint of the files, it
+// prefers equal paths. If the match is ambiguous, candidates is the number of matching sources.
 func (r *reconciler) findSavedDataset() (index, candidates int) {
 	saved := r.saved.Sources[0]
-	var alike []int // the indexes of the sources with the same facts, but different paths
+	var alike []int // the indexes of the sources with the same facts, but different files or paths
 	for i, source := range r.current.Sources {
 		if !slices.Equal(source.Facts, saved.Facts) {
 			continue
 		}
-		if slices.Equal(source.Paths, saved.Paths) {
+		if saved.hasSameFiles(source) || !saved.fingerprint.IsKnown() && slices.Equal(source.Paths, saved.Paths) {
 			return i, 1
 		}
 		alike = append(alike, i)

@@ -1,8 +1,8 @@
 package runstate
 
 import (
+	"cmp"
 	"fmt"
-	"math"
 	"slices"
 	"strings"
 
@@ -31,6 +31,9 @@ func (r *reconciler) resumeMixture() error {
 	// run to epoch 3, the copy drops the history: it has only the last stage, as if that had applied from the start.
 	// It also drops Source.Grown, which records the stages at which rows were appended to a source.
 	r.result.State = r.saved.cloneAt(r.resumeAt)
+	if err := r.restartReplacedSources(ids); err != nil {
+		return err
+	}
 	if err := r.updateSources(ids); err != nil {
 		return err
 	}
@@ -49,6 +52,27 @@ func (r *reconciler) atStartOfRun() bool { return r.resumeAt == EpochPosition{} 
 
 // isNewSource reports whether the source with the given ID is absent from the checkpoint.
 func (r *reconciler) isNewSource(id int) bool { return id >= len(r.saved.Sources) }
+
+// restartReplacedSources gives a new ID to each source whose files were replaced, so that it starts from its first row.
+// ids[i] is the ID of the i'th source in the current mixture. The new IDs in it stay in ascending order.
+func (r *reconciler) restartReplacedSources(ids []int) error {
+	nextID := len(r.saved.Sources)
+	for i, id := range ids {
+		if !r.isNewSource(id) {
+			isReplaced, err := r.isReplaced(i, id)
+			if err != nil {
+				return err
+			}
+			if !isReplaced {
+				continue
+			}
+			r.result.Sources[id].ReplacedBy = nextID
+		}
+		ids[i] = nextID
+		nextID++
+	}
+	return nil
+}
 
 // updateSources validates and updates the sources that are in the checkpoint, and appends new ones to r.result.
 // ids[i] is the ID of the i'th source in the current mixture.
@@ -69,9 +93,9 @@ func (r *reconciler) addSource(i int) {
 	source := r.current.Sources[i]
 	r.result.Sources = append(r.result.Sources, source)
 	for id, old := range r.saved.Sources {
-		sameFiles := old.Files != (FilesFingerprint{}) && old.Files == source.Files
-		sameDescription := slices.Equal(old.Paths, source.Paths) && slices.Equal(old.Facts, source.Facts)
-		if sameFiles && sameDescription {
+		sameReleasedFiles := old.Files.Count > 0 && slices.Equal(old.Paths, source.Paths) && !old.Files.differsFrom(r.datasets[i].Set)
+		sameFiles := old.hasSameFiles(source) || sameReleasedFiles
+		if sameFiles && old.ReplacedBy == 0 && slices.Equal(old.Facts, source.Facts) {
 			r.warnInexact("%s is treated as a new source and starts from its first row, "+
 				"although it appears to be the source that was saved as %s; "+
 				"to continue where that source left off, restore its original name or position",
@@ -106,6 +130,11 @@ func (r *reconciler) recordMixtureChanges(current Stage) {
 		r.recordChange("the dataset has changed from a single source to a mixture")
 		return
 	}
+	// A source whose files were replaced has a new ID, but is neither added nor removed.
+	before.Components = slices.Clone(before.Components)
+	for i, component := range before.Components {
+		before.Components[i].ID = cmp.Or(r.result.Sources[component.ID].ReplacedBy, component.ID)
+	}
 	var kept []int // the old indexes of the sources that remain, in their new order
 	for _, component := range current.Components {
 		if oldIndex := before.componentIndex(component.ID); oldIndex >= 0 {
@@ -134,9 +163,6 @@ func (r *reconciler) updateHistory(current Stage) {
 		r.result.State = r.current
 	case hasChanged:
 		r.result.Stages = append(r.result.Stages, current)
-		for i, component := range current.Components { // fingerprint all files, for later resumes to compare with
-			r.result.Sources[component.ID].Files = fingerprintFiles(r.datasets[i].Set, math.MaxInt)
-		}
 	default:
 		// Nothing has changed, so the whole saved history is valid, even if the run was rewound. The result began
 		// as a rewound copy, which may lack the earlier stages and Source.Grown, so restore both.

@@ -11,8 +11,9 @@ import (
 )
 
 // This file checks that a source of a resumed run still has the rows that it was saved with. It compares the
-// source's paths, a fingerprint of its files, its sampling order, and its facts (statements such as "60000 rows").
-// If the facts differ, growth.go checks that rows were only appended.
+// source's sampling order and its facts (statements such as "60000 rows"). If the facts differ, growth.go checks that
+// rows were only appended. files.go compares the fingerprint of the files. Without one, as for custom data and in
+// states from before v0.13.0, the paths take its place.
 //
 // In each function, saved describes the source in the checkpoint, and current the source that is open now.
 
@@ -22,8 +23,10 @@ func (r *reconciler) resumeSource(i, savedID int) (err error) {
 	saved, current := r.result.Sources[savedID], r.current.Sources[i] // the result starts as a copy of the saved state
 	set := r.datasets[i].Set
 	saved.Name = cmp.Or(current.Name, saved.Name)
-	if err := r.checkPaths(savedID, saved, current); err != nil {
-		return err
+	if !saved.hasSameFiles(current) {
+		if err := r.checkPaths(savedID, saved, current); err != nil {
+			return err
+		}
 	}
 	// Growth is the only valid reason for different facts. checkSourceGrowth fails if there is another.
 	hasGrown := !slices.Equal(saved.Facts, current.Facts)
@@ -31,7 +34,7 @@ func (r *reconciler) resumeSource(i, savedID int) (err error) {
 	if hasGrown {
 		savedRows, err = r.checkSourceGrowth(savedID, saved, current, set)
 	} else {
-		err = r.checkFiles(savedID, saved, current, set)
+		err = r.checkReleasedFiles(savedID, saved, current, set)
 	}
 	if err != nil {
 		return err
@@ -43,7 +46,7 @@ func (r *reconciler) resumeSource(i, savedID int) (err error) {
 
 	updated := saved
 	updated.Facts, updated.Paths = current.Facts, current.Paths
-	updated.Files = cmp.Or(current.Files, saved.Files)
+	updated.Files, updated.fingerprint = releasedFiles{}, current.fingerprint
 	if hasGrown {
 		// The new rows join in the next stage. A stage is a period of the run with fixed sources and weights.
 		nextStage := len(r.result.Stages)
@@ -60,10 +63,7 @@ func (r *reconciler) checkPaths(id int, saved, current Source) error {
 		return nil
 	}
 	if otherID := r.saved.sourceWithPaths(current.Paths); otherID >= 0 {
-		return fmt.Errorf("the mixture's sources appear to have been reordered or renamed: "+
-			"%s now refers to the data that was saved as %s (current source order: %s); "+
-			"restore the original order or names of the sources",
-			saved.label(id), r.saved.Sources[otherID].label(otherID), r.current.formatPaths())
+		return r.reorderedError(id, otherID)
 	}
 	if i := r.current.sourceWithPaths(saved.Paths); i >= 0 {
 		return fmt.Errorf("the mixture's sources were reordered or renamed since the state was saved: "+
@@ -74,15 +74,23 @@ func (r *reconciler) checkPaths(id int, saved, current Source) error {
 	return nil
 }
 
+// reorderedError returns the error for the saved source id, which now has the data of the saved source otherID.
+func (r *reconciler) reorderedError(id, otherID int) error {
+	return fmt.Errorf("the mixture's sources appear to have been reordered or renamed: "+
+		"%s now refers to the data that was saved as %s (current source order: %s); "+
+		"restore the original order or names of the sources",
+		r.saved.Sources[id].label(id), r.saved.Sources[otherID].label(otherID), r.current.formatPaths())
+}
+
 // hasMoved reports whether a source's current paths differ from its saved ones. It returns false if no paths were
 // saved.
 func hasMoved(saved, current Source) bool {
 	return saved.Paths != nil && !slices.Equal(saved.Paths, current.Paths)
 }
 
-// sourceWithPaths returns the index of the first source with the given paths, or -1.
+// sourceWithPaths returns the index of the first source with the given paths that was not replaced, or -1.
 func (s State) sourceWithPaths(paths []string) int {
-	return slices.IndexFunc(s.Sources, func(source Source) bool { return slices.Equal(source.Paths, paths) })
+	return slices.IndexFunc(s.Sources, func(source Source) bool { return source.ReplacedBy == 0 && slices.Equal(source.Paths, paths) })
 }
 
 // formatPaths returns a comma-separated list of up to 8 source paths, for error messages.
@@ -97,10 +105,10 @@ func (s State) formatPaths() string {
 	return strings.Join(paths, ", ")
 }
 
-// checkFiles compares a source's files with the fingerprint in the checkpoint. It returns an error if both the files
+// checkReleasedFiles compares a source's files with a state from before v0.13.0. It returns an error if both the files
 // and their paths differ. If only the files differ, it just warns, since they may have been rewritten with the same
 // rows.
-func (r *reconciler) checkFiles(id int, saved, current Source, set *view.Set) error {
+func (r *reconciler) checkReleasedFiles(id int, saved, current Source, set *view.Set) error {
 	filesChanged := saved.Files.differsFrom(set) // files appended after the saved ones do not count
 	if !filesChanged {
 		return nil
@@ -115,12 +123,13 @@ func (r *reconciler) checkFiles(id int, saved, current Source, set *view.Set) er
 	return nil
 }
 
-// warnIfMoved warns if a source's path has changed since the checkpoint. Moving data is allowed, so it warns only if
-// the run reads several paths, which could have been swapped by mistake. label names the source in the warning.
+// warnIfMoved warns if the path of a source without a fingerprint has changed since the checkpoint. Moving data is
+// allowed, so it warns only if the run reads several paths, which could have been swapped by mistake. label names the
+// source in the warning.
 func (r *reconciler) warnIfMoved(label string, saved, current Source) {
-	hadPaths := len(saved.Paths) > 0
+	hasOnlyPaths := len(saved.Paths) > 0 && !saved.fingerprint.IsKnown()
 	hasSeveralPaths := len(r.current.Sources) > 1 || len(current.Paths) > 1
-	if hadPaths && hasMoved(saved, current) && hasSeveralPaths {
+	if hasOnlyPaths && hasMoved(saved, current) && hasSeveralPaths {
 		r.noteHarmlessChange("the path of %s has changed from %s to %s since the state was saved; "+
 			"resuming on the assumption that the new path contains the original rows",
 			label, strings.Join(saved.Paths, ", "), strings.Join(current.Paths, ", "))

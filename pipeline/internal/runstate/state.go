@@ -2,10 +2,10 @@ package runstate
 
 import (
 	"fmt"
-	"math"
 	"slices"
 
 	"github.com/shardfeed/shardfeed/internal/base/intmath"
+	"github.com/shardfeed/shardfeed/internal/rows/fingerprint"
 	"github.com/shardfeed/shardfeed/pipeline/internal/lanes"
 )
 
@@ -19,12 +19,16 @@ type State struct {
 
 // Source describes a dataset as it was when the run last used it.
 type Source struct {
-	Name  string           `json:"name,omitempty"`
-	Facts []Fact           `json:"facts"`           // statements about the rows, such as "60000 rows"
-	Paths []string         `json:"paths,omitempty"` // see view.Set.Paths; nil if the cursor does not contain them
-	Order Order            `json:"order,omitzero"`  // the name of the sampling order
-	Files FilesFingerprint `json:"files,omitzero"`  // a fingerprint of the files
-	Grown []Growth         `json:"grown,omitempty"`
+	Name  string        `json:"name,omitempty"`
+	Facts []Fact        `json:"facts"`           // statements about the rows, such as "60000 rows"
+	Paths []string      `json:"paths,omitempty"` // see view.Set.Paths; nil if the cursor does not contain them
+	Order Order         `json:"order,omitzero"`  // the name of the sampling order
+	Files releasedFiles `json:"files,omitzero"`
+	Grown []Growth      `json:"grown,omitempty"`
+	// ReplacedBy is the ID of the source that took over after the files of this one were replaced, or 0.
+	ReplacedBy int `json:"replaced_by,omitempty"`
+
+	fingerprint fingerprint.Source // stored in the cursor's prefix rather than in the JSON
 }
 
 // Growth records that rows were appended to a source: before the stage with the index Stage, it had
@@ -58,16 +62,15 @@ func New(data Data) (s State) {
 	stage := Stage{Length: data.Set.Len(), Alone: data.Set.Sources() == nil}
 	chosen := data.lanesBySource()
 	for id, source := range data.Sources() {
-		s.Sources = append(s.Sources, Source{Name: source.Name, Facts: parseFacts(source.Properties()), Paths: source.Paths()})
+		s.Sources = append(s.Sources, Source{
+			Name:        source.Name,
+			Facts:       parseFacts(source.Properties()),
+			Paths:       source.Paths(),
+			fingerprint: source.Fingerprint().Source,
+		})
 		stage.Components = append(stage.Components, Component{ID: id, Weight: source.Weight, Lanes: chosen[id]})
 	}
 	s.Stages = []Stage{stage}
-	// A simple state is saved as a short text, and others as JSON. Only JSON has room for each source's fingerprint.
-	if s.IsMixture() && s.needsJSON() {
-		for id, source := range data.Sources() {
-			s.Sources[id].Files = fingerprintFiles(source.Set, math.MaxInt) // covers all files
-		}
-	}
 	return s
 }
 

@@ -70,9 +70,13 @@ func (r *ResumedRun) findSavedIDs(cfg RunConfig, sources []view.Source) []int {
 }
 
 // hasSameData reports whether source appears to hold the same data as the checkpointed source with the given ID.
-// Streams are compared by file names and sizes, and other datasets by row count and settings.
+// Besides their fingerprints, streams are compared by file names and sizes, and other datasets by row count and
+// settings.
 func (r *ResumedRun) hasSameData(cfg RunConfig, source view.Source, id int) bool {
 	saved := r.Sources[id]
+	if saved.fingerprint.Mismatch(source.Fingerprint().Source) != "" {
+		return false
+	}
 	if s := source.Stream(); s != nil {
 		return saved.Digest != nil && saved.Digest.matches(makeNamesRelative(commonFolder(s.Files()), s.Files()))
 	}
@@ -92,7 +96,7 @@ func (r *ResumedRun) resumeSource(cfg RunConfig, source view.Source, id int) err
 	if err := r.updateProperties(source, saved, properties); err != nil {
 		return err
 	}
-	if path := pathOf(source); path != saved.Path {
+	if path := pathOf(source); path != saved.Path && !saved.fingerprint.IsKnown() {
 		r.Warnings.Notes = append(r.Warnings.Notes, fmt.Sprintf("the path of a source has changed from %s to %s since the state "+
 			"was saved; resuming on the assumption that the data was moved", saved.Path, path))
 	}
@@ -106,7 +110,7 @@ func (r *ResumedRun) resumeSource(cfg RunConfig, source view.Source, id int) err
 		r.updateLanes(cfg, component)
 	}
 	r.Components = append(r.Components, component)
-	return nil
+	return r.updateFingerprint(source, saved)
 }
 
 // updateProperties compares source's current settings, serialized in properties, with its checkpoint entry. Changes to

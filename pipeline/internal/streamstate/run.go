@@ -54,7 +54,7 @@ func New(cfg RunConfig) (Run, error) {
 // addSource registers source with the run under the next free ID. It appends the description to be checkpointed to
 // r.Sources, and the open source to r.Components.
 func (r *Run) addSource(cfg RunConfig, source view.Source) (err error) {
-	added := Source{Name: source.Name, Path: pathOf(source)}
+	added := Source{Name: source.Name, Path: pathOf(source), fingerprint: source.Fingerprint().Source}
 	component := Component{Source: source, ID: len(r.Sources)}
 	if s := source.Stream(); s != nil {
 		component.Folder = commonFolder(s.Files())

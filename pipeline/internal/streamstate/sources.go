@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/shardfeed/shardfeed/internal/rows/fingerprint"
 	"github.com/shardfeed/shardfeed/pipeline/internal/bookmark"
 	"github.com/shardfeed/shardfeed/pipeline/internal/runstate"
 	"github.com/shardfeed/shardfeed/pipeline/internal/view"
@@ -38,6 +39,8 @@ type Source struct {
 	// AutoLanes is set only for an indexed dataset with the order "streaming:auto", which also reads in lanes. It has
 	// the number of lanes that was chosen for each dataset nested in the source.
 	AutoLanes []int `json:"auto,omitempty"`
+
+	fingerprint fingerprint.Source // stored in the cursor's prefix rather than in the JSON
 }
 
 // fileSizes holds a replaced file's original size and its size at the most recent resume. Files are still assigned to

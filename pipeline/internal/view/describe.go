@@ -88,11 +88,13 @@ func parseDescription(text string) description {
 }
 
 // CheckDescription compares the dataset with savedText, the description stored in a checkpoint. It returns an error if
-// the sources have been reordered or the properties differ. Renamed sources cause only a warning, because the files may
-// simply have moved.
-func (s *Set) CheckDescription(savedText string, warn func(string)) error {
+// the properties differ.
+//
+// compareNames is for sources that no fingerprint identifies. Reordered names are then an error too. Renamed sources
+// cause only a warning, because the files may simply have moved.
+func (s *Set) CheckDescription(savedText string, compareNames bool, warn func(string)) error {
 	saved, current := parseDescription(savedText), parseDescription(s.Describe())
-	namesChanged := saved.names != current.names
+	namesChanged := compareNames && saved.names != current.names
 	reordered := namesChanged && equalIgnoringOrder(strings.Split(saved.names, ", "), strings.Split(current.names, ", "))
 	if reordered {
 		return differentDatasetError("the sources "+saved.names, "the same sources in the order "+current.names)

@@ -3,8 +3,10 @@ package view
 import (
 	"fmt"
 	"slices"
+	"sync"
 
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/rows/fingerprint"
 	"github.com/shardfeed/shardfeed/pipeline/internal/groups"
 	"github.com/shardfeed/shardfeed/sampler"
 )
@@ -48,6 +50,9 @@ type Set struct {
 	weights         []int     // the shares as whole numbers
 	names           []string  // the name of each child, or nil
 	requestedLength int       // the epoch length that was passed to Mix, which may be 0
+
+	fingerprintOnce sync.Once
+	fingerprint     fingerprint.Dataset // see Fingerprint
 
 	inheritedFields
 }

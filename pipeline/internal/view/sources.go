@@ -2,6 +2,7 @@ package view
 
 import (
 	"fmt"
+	"slices"
 
 	"github.com/shardfeed/shardfeed/shards"
 )
@@ -53,7 +54,10 @@ func (s *Set) RowRange(first, end int) *Set {
 	// rowsInRangeBefore counts the rows from first to end-1 that come before a given row.
 	rowsInRangeBefore := func(row int) int { return max(0, min(row, end)-first) }
 	sizes := s.sizes.subsetSizes(rowsInRangeBefore)
-	return &Set{table: s.table, numSamples: end - first, sizes: sizes, inheritedFields: s.inheritedFields}
+	subset := &Set{table: s.table, numSamples: end - first, sizes: sizes, inheritedFields: s.inheritedFields}
+	subset.properties = slices.Clone(s.Properties())
+	subset.properties[0] = fmt.Sprintf("%d rows", subset.numSamples)
+	return subset
 }
 
 // OrderedSet is a set that gets a sampling order of its own, such as a source of a mixture.

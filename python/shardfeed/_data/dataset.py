@@ -30,7 +30,7 @@ from .._options.checks import integer, seconds
 from .._options.reading import normalize_fill
 from .._options.request import Request
 from .._options.sequences import is_sequence
-from . import operations
+from . import fingerprints, operations
 from .bad_rows import bitmap_contains, may_skip, replacement_candidates, payload_row_indices
 from .blame import is_bad_row, message_of
 from .files import Files
@@ -375,6 +375,15 @@ class Dataset(_Base):
                 f"{self._files.text()} is closed and can no longer be read. Read it before calling close() or leaving "
                 "the with block, or create a new Dataset."
             )
+
+    def _fingerprint(self) -> str:
+        """Return a short text that identifies the files, or "" if they are unknown."""
+        return fingerprints.split(self._table["order"])[0]
+
+    def _fingerprint_mismatch(self, saved: str) -> str:
+        """Describe how the files differ from an earlier result of _fingerprint, or return "" if they match."""
+        current = self._fingerprint()
+        return "" if saved == current else fingerprints.mismatch(self._open(), saved, current)
 
     def _close_feed(self) -> None:
         feed, self._feed = self._feed, None

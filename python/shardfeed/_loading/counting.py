@@ -37,6 +37,7 @@ from collections.abc import Mapping
 from typing import Any
 
 from .._base.warning import refuse_resume
+from .._data import fingerprints
 from .._frameworks import resumes
 from .position import Position
 from .reader import Reader, has_streams
@@ -143,13 +144,15 @@ class Count:
     def _can_trust_requested_position(self, checkpoint: dict[str, Any], position: Position, reader: Reader) -> bool:
         """Report whether the position at which Trainer or Accelerate asks to resume can be used as is.
 
-        It cannot if its epoch is only a guess, or if the epoch length, global batch size or gradient accumulation has
-        changed since `checkpoint` was saved.
+        It cannot if its epoch is only a guess, or if the files, epoch length, global batch size or gradient
+        accumulation has changed since `checkpoint` was saved.
         """
         state = checkpoint["state"]
         # Without set_epoch, the requested epoch is only a guess. Skipping batches in the saved epoch confirms it.
         skips_within_saved_epoch = state["epoch"] == self.epoch and self.skip > 0
         if _should_use_saved_epoch(position, reader) and not skips_within_saved_epoch:
+            return False
+        if fingerprints.mismatch(reader.calls(), state.get("order", ""), reader.table["order"]):
             return False
         # The Loader has its own `accumulation` argument, which is saved in "order". It affects how batches are formed.
         if reader.parse_order(state.get("order")).accumulation != reader.accumulation():

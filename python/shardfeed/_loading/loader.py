@@ -514,14 +514,14 @@ class Loader:
             self._advise_on_start(epoch, skip)
         if skip or position.is_loaded():
             _frameworks.resumes.positioned.add(self._times)
-        length = None if self._own is not None or self._keeps_position() else reader.table["batches"]
+        length = None if self._own is not None or self._keeps_position() else reader.table_of(epoch)["batches"]
         _frameworks.resumes.note_start(self._times, epoch, skip, self._order_of(epoch), length)
         if self._runner is not None:
             self._runner.note_start(epoch, skip, position.is_loaded())
         steps = None
         if self._own is not None:
             epoch, skip, steps = self._own.resume(epoch, skip, digest, reader.table["rows"] if reader.source.skip_bad else 0, position.was_epoch_set())
-        active = _frameworks.ActiveIteration(reader.request, reader.table, reader.place.world_size)
+        active = _frameworks.ActiveIteration(reader.request, reader.table_of(epoch), reader.place.world_size)
         _frameworks.resumes.note_iterator(self._times, active)
         claim = None
         if not named:
@@ -834,7 +834,7 @@ class Loader:
             if batch > 0 and not self._position.changed and not self._position.has_skipped:
                 advice.check_skip_count(self._position.start(self._reader)[1], batch)
             return
-        length = self._reader.table["batches"] if self._own is None else self._own.batch_count_or_none()
+        length = self._reader.table_of(self._position.epoch)["batches"] if self._own is None else self._own.batch_count_or_none()
         self._position.sync_sampler_epoch(self._sampler_epoch())
         if batch > 0:  # which replaces the loaded position, so the pass can't tell
             self._position.check_epoch(self._reader, self._sampler_epoch())

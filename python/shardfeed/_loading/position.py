@@ -38,6 +38,7 @@ from .._base.forks import cached_property
 from .._base.peeks import is_several_steps
 from .._base.warning import ResumeWarning, refuse_resume, warn
 from .._batches.step import Step
+from .._data.fingerprints import trim
 from .._frameworks import ActiveIteration
 from .._options.checks import integer
 from .._running.detection import is_evaluating
@@ -45,6 +46,7 @@ from .._running.lifetime import OLD_ITERATOR
 from .._running.save_check import Expect, SaveCheck
 from .bookmarks import add_own_flag
 from .call_stack import calling_lines
+from .file_checks import accept_fingerprint, with_fingerprint
 from .marks import Marks
 from .reader import Reader, has_streams, is_endless
 from .resuming import ResumePoint, apply_data_change, resume_point, saved_sampler_epoch
@@ -283,7 +285,7 @@ class Position:
     def _is_loaded_epoch_finished(self, reader: Reader) -> bool:
         if reader.request["OwnSampler"]:
             return sampler_info(self._loaded).last
-        return resume_point(self._loaded, reader).batch >= reader.table["batches"]
+        return resume_point(self._loaded, reader).batch >= reader.table_of(self._loaded["epoch"])["batches"]
 
     def start(self, reader: Reader) -> ResumePoint:
         """Return the epoch and batch at which the next iteration over the Loader starts."""
@@ -347,7 +349,7 @@ class Position:
         self.step = None
         self._loaded = {}
         self.skipper = None
-        self._settings = run_settings(reader)
+        self._settings = run_settings(reader, epoch)
         repeat = _count_repeats(epoch, last_set_epoch=self._told)
         info = SamplerInfo(self.sampler_epoch, last=resumes_at_epoch_end, repeat=repeat)
         self._state = build_state(epoch, first_batch, self._settings, digest, info)
@@ -406,7 +408,7 @@ class Position:
             return
         loaded = {**progress.settings, **self._next_start_state()}
         has_custom_sampler = progress.settings["order"] == OWN_SAMPLER  # its saved "order" changes with every batch
-        same_order = has_custom_sampler or progress.settings["order"] == loaded["order"]
+        same_order = has_custom_sampler or trim(progress.settings["order"]) == trim(loaded["order"])
         same_run = same_order and not self.changed
         same_position = (loaded["epoch"], loaded["batch"]) == (step.epoch, step.number + 1)
         can_continue = self._loaded and same_run and same_position
@@ -487,7 +489,7 @@ class Position:
         if end_epoch:
             self._first = None  # the program means to leave the epoch
         state = self.state(reader, back, end_epoch)
-        return self._marks_for(state, reader, back).add_to(state)
+        return self._marks_for(state, reader, back).add_to(with_fingerprint(state, reader))
 
     def _marks_for(self, state: State, reader: Reader, back: int) -> Marks:
         """Return the marks for `state`, which is the position as of `back` next() calls ago."""
@@ -570,7 +572,7 @@ class Position:
 
         # The position is the start of an iteration. Look up the rank again, in case a process group now exists.
         place = reader.ranks.find()
-        settings = run_settings(reader, place if place.known else reader.place)
+        settings = run_settings(reader, start["epoch"], place if place.known else reader.place)
         # A custom sampler's epoch is saved in "order". Epoch 0 can be omitted, since load assumes it by default.
         is_past_first_epoch = sampler_epoch or start["epoch"]
         if settings["order"] == OWN_SAMPLER and is_past_first_epoch:
@@ -644,10 +646,10 @@ class Position:
         self._last_chosen_epoch = marks.set_epoch
         self._is_epoch_from_framework = False
         self.numbered_batches = 0
-        current = run_settings(reader)
+        current = run_settings(reader, loaded["epoch"] + 1)  # the saved epoch may still read the old files
         has_custom_sampler = current["order"] == OWN_SAMPLER  # such a run has no "global_batch" setting
         compared_keys = () if has_custom_sampler else ("order", "global_batch")
-        self.changed = any(state.get(key, current[key]) != current[key] for key in compared_keys)
+        self.changed = any(trim(state.get(key, current[key])) != trim(current[key]) for key in compared_keys)
         self._history.clear()
         self._named = False
         self.has_skipped = False
@@ -665,6 +667,7 @@ class Position:
         for name in "global_batch", "seed":
             if name in state:
                 loaded[name] = integer(f"state[{name!r}]", state[name], 0, 2**64 - 1)
+        loaded = accept_fingerprint(loaded, reader)
         if reader.request.get("AllowChanges") and not reader.request["OwnSampler"]:
             loaded = apply_data_change(loaded, reader)
         # This call raises if the state is incompatible.
@@ -707,12 +710,16 @@ class Position:
         epoch, batch, _ = resume_point(state, reader)
         # Locate the last skipped batch, rather than the one after it, which may be in the next epoch.
         # With 10 batches per epoch, skipping 6 from batch 4 thus ends at "batch": 10 of the same epoch.
-        epochs_ahead, last_skipped = divmod(batch + batches - 1, length)
+        last_skipped = batch + batches - 1
+        first_length = reader.table_of(epoch)["batches"]
+        if last_skipped >= first_length:  # count as if this epoch were as long as the later ones
+            last_skipped += length - first_length
+        epochs_ahead, last_skipped = divmod(last_skipped, length)
         if epochs_ahead and is_endless(reader):
             raise ValueError(f"Cannot skip {batches} batches: an endless Stream supports at most {length} batches.")
         interrupted = self._active_progress() or self.skipper
         destination = {"epoch": epoch + epochs_ahead, "batch": last_skipped + 1}
-        self._set_loaded_state({**state, **run_settings(reader), **destination}, reader)
+        self._set_loaded_state({**state, **run_settings(reader, epoch + epochs_ahead), **destination}, reader)
         self._history.clear()
         self.has_skipped = True
         self.skipper = interrupted

@@ -57,6 +57,8 @@ class Reader:
     table: TableInfo  # the process's description of the data: see Go's feed.Table
     # The cursor that is sent to each new process, to restore the run's history. None if there is no history.
     adopted: dict[str, Any] | None = None
+    # The entries of `table` that differ in an epoch that finishes on the old files: see Go's feed.EpochTable.
+    _old_files: dict[str, Any] | None = None
     initial_order = ""  # table["order"] before any state was loaded
     _bookmarks: Bookmarks | None = None  # None unless the data has Streams
     _is_new = True  # true until the current process begins an iteration over Streams
@@ -186,9 +188,17 @@ class Reader:
         if feed.table["streams"] and self._bookmarks is None:
             self._bookmarks = Bookmarks()
         self._create_layout()
+        self._old_files = None
         if self.adopted is not None:  # restore the run's history
-            self.table["order"] = feed.calls().call({"Resume": self.adopted})["Order"]
+            self._use_resumed_order(feed.calls().call({"Resume": self.adopted}))
         return feed
+
+    def table_of(self, epoch: int) -> TableInfo:
+        """Return `table` for one epoch, which is shorter if it resumed after files were added."""
+        old_files = self._old_files
+        if old_files is None or old_files["epoch"] != epoch:
+            return self.table
+        return {**self.table, "order": old_files["order"], "rows": old_files["rows"], "batches": old_files["batches"]}
 
     def _create_layout(self) -> None:
         """Create the Layout that converts the reader process's shared memory buffers into batches."""
@@ -211,7 +221,7 @@ class Reader:
 
     def batches(self, epoch: int, skip: int, prefetch_next: bool) -> Generator[tuple[Step, Batch], None, None]:
         """Yield an epoch's batches, starting at batch `skip`. If prefetch_next is set, also prefetch the next epoch."""
-        end = self.table["batches"]
+        end = self.table_of(epoch)["batches"]
         if skip >= end:
             return
         feed = self.ensure_ready()
@@ -331,10 +341,8 @@ class Reader:
     def resume(self, cursor: dict[str, Any]) -> tuple[int, int]:
         """Load a saved state (cursor) into the reader process, and return the epoch and batch at which it resumes."""
         resumed = self.calls().call({"Resume": cursor})
-        epoch, skip, order = resumed["Epoch"], resumed["Skip"], resumed["Order"]
-        if order != self.table["order"]:
-            self._stop_prefetching()
-            self.table["order"] = order
+        epoch, skip = resumed["Epoch"], resumed["Skip"]
+        self._use_resumed_order(resumed)
         if self._bookmarks is not None:  # the data is a Stream
             self._bookmarks.load(cursor.get("bookmarks", ""), epoch, skip)
             # If the process is restarted, it gets this cursor too. Go must not require the other ranks' bookmarks then.
@@ -342,12 +350,20 @@ class Reader:
         self.adopted = self._cursor_for_restarts(cursor, resumed)
         return epoch, skip
 
+    def _use_resumed_order(self, resumed: dict[str, Any]) -> None:
+        """Update the table from Go's reply to loading a cursor."""
+        if resumed["Order"] != self.table["order"] or resumed["OldFiles"] != self._old_files:
+            self._stop_prefetching()
+            self.table["order"], self._old_files = resumed["Order"], resumed["OldFiles"]
+
     def _cursor_for_restarts(self, cursor: dict[str, Any], resumed: dict[str, Any]) -> dict[str, Any] | None:
         """Return a cursor that gives a restarted process the run's history, or None if it does not need one.
 
         `resumed` is Go's reply to loading `cursor`. The position in the result does not decide where reading continues,
         because each iteration tells the process where to start.
         """
+        if resumed["OldFiles"]:  # only the saved position identifies the old files
+            return cursor
         order_depends_on_history = resumed["Recorded"]
         if self.table["endless"]:  # an endless Stream has no next epoch, so use the resumed position
             epoch, step = resumed["Epoch"], resumed["Skip"]

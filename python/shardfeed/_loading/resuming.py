@@ -14,6 +14,7 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
+from .._data import fingerprints
 from .._running.ranks import global_world_size, in_process_group
 from .reader import Reader, is_endless
 from .saving import run_settings
@@ -33,7 +34,7 @@ def resume_point(state: State, reader: Reader, world_size_may_change: bool = Fal
 
     world_size_may_change is true if the process group may not be initialized yet, so the world size is not final.
     """
-    current = run_settings(reader)
+    current = run_settings(reader, state["epoch"])
     saved = {**current, **state}  # a handwritten state may lack the settings
     if current["order"] == OWN_SAMPLER:
         return _resume_custom_sampler(saved, current, world_size_may_change)
@@ -42,7 +43,7 @@ def resume_point(state: State, reader: Reader, world_size_may_change: bool = Fal
         return ResumePoint(epoch, batch)
     if epoch != saved["epoch"]:
         # Go has moved on to the next epoch. Stay at the end of the saved one, so that the end-of-epoch code runs.
-        batch = reader.table["batches"]
+        batch = reader.table_of(saved["epoch"])["batches"]
     return ResumePoint(saved["epoch"], batch)
 
 
@@ -125,13 +126,14 @@ def apply_data_change(state: State, reader: Reader) -> State:
 
     This ensures that Go applies the change only once, at the saved position, however often the result is resumed.
     """
-    current = run_settings(reader)
-    epoch, batch = _resume_builtin_sampler({**current, **state}, reader)  # this also updates reader.table["order"]
-    is_order_unchanged = state.get("order", current["order"]) == reader.table["order"]
+    saved = {**run_settings(reader, state["epoch"]), **state}
+    epoch, batch = _resume_builtin_sampler(saved, reader)  # this also updates the order in reader.table
+    current = run_settings(reader, state["epoch"])
+    is_order_unchanged = saved["order"] in (current["order"], fingerprints.trim(current["order"]))
     if is_order_unchanged:
         return state
     if is_endless(reader):
-        return {**state, **run_settings(reader), "epoch": epoch, "batch": batch}
+        return {**state, **current, "epoch": epoch, "batch": batch}
     if epoch != state["epoch"]:
         # The saved epoch is finished, so choose a batch number that Go will recognize as its end. The epoch's length
         # may be too low for that, because Go also counts an optimizer step that drop_last omits. For example, 100 rows
@@ -140,4 +142,4 @@ def apply_data_change(state: State, reader: Reader) -> State:
         optimizer_steps = -(-reader.table["rows"] // reader.global_batch())  # rounded up
         first_batch_of_last_step = (optimizer_steps - 1) * reader.accumulation()
         batch = max(reader.table["batches"], first_batch_of_last_step + 1)
-    return {**state, **run_settings(reader), "batch": batch}
+    return {**state, **current, "batch": batch}

@@ -19,14 +19,14 @@ from .reader import Reader, has_streams
 from .states import BOOKMARKS, OWN_SAMPLER, SamplerInfo, State
 
 
-def run_settings(reader: Reader, place: Place | None = None) -> State:
-    """Return the state entries that identify the run, such as its seed. place overrides the rank and world size."""
+def run_settings(reader: Reader, epoch: int, place: Place | None = None) -> State:
+    """Return the state entries that identify the run in `epoch`. place overrides the rank and world size."""
     place = reader.place if place is None else place
     request = reader.request
     if request["OwnSampler"]:
         return {"order": OWN_SAMPLER, "seed": request["Seed"], "rank": place.rank, "world_size": place.world_size}
     global_batch = request["BatchSize"] * place.world_size * reader.accumulation()
-    order = reader.table["order"]
+    order = reader.table_of(epoch)["order"]
     return {"global_batch": global_batch, "order": order, "seed": request["Seed"], "tail": request["Tail"]}
 
 

@@ -14,6 +14,7 @@ import re
 from collections.abc import Mapping, Sequence
 from typing import Any, NamedTuple
 
+from .._data import fingerprints
 from .._options.sequences import is_sequence
 from .marks import Marks, split_marks
 
@@ -72,7 +73,7 @@ class SamplerInfo(NamedTuple):
 
 def parse_sampler_info(order: object) -> SamplerInfo | None:
     """Parse a state dict's "order" entry. Return None if the state was not saved with a custom sampler."""
-    found = _SAMPLER_INFO.fullmatch(order) if isinstance(order, str) else None
+    found = _SAMPLER_INFO.fullmatch(fingerprints.split(order)[1]) if isinstance(order, str) else None
     if found is None:
         return None
     epoch, repeat, rank, batch, indices, last = found.groups()
@@ -176,7 +177,8 @@ def _merge_unmarked(states: Mapping[int, Mapping[str, Any]]) -> State:
     # Drop the key "indices", since "order" will contain each rank's digest. torch.distributed.checkpoint would
     # not restore that key anyway, because it loads only the keys that a new Loader's state has.
     shared = {name: value for name, value in first_state.items() if name != "indices"}
-    return {**shared, "order": _join_sampler_infos(states)}
+    fingerprint, _ = fingerprints.split(first_state["order"])
+    return {**shared, "order": fingerprint + _join_sampler_infos(states)}
 
 
 def _join_sampler_infos(states: Mapping[int, Mapping[str, Any]]) -> str:
@@ -204,11 +206,12 @@ def _extract_rank(state: Mapping[str, Any], rank: int) -> Mapping[str, Any]:
     """Extract one rank's state from a merged state. A rank absent from the saved run gets the first rank's state."""
     _, state = split_marks(state)
     order = state.get("order")
-    if not isinstance(order, str) or not _RANK_ENTRY.match(order):
+    fingerprint, order = fingerprints.split(order) if isinstance(order, str) else ("", "")
+    if not _RANK_ENTRY.match(order):
         return state
     infos = {int(number): info for number, info in _RANK_ENTRY.findall(order)}
     saved_rank = rank if rank in infos else next(iter(infos))
-    return {**state, "rank": saved_rank, "order": infos[saved_rank]}
+    return {**state, "rank": saved_rank, "order": fingerprint + infos[saved_rank]}
 
 
 def _differing_key(state: Mapping[str, object], other: Mapping[str, object]) -> str | None:
@@ -218,7 +221,8 @@ def _differing_key(state: Mapping[str, object], other: Mapping[str, object]) -> 
     )
     per_rank_keys = ("rank", "indices", "order") if has_sampler else (BOOKMARKS,)
     for name in {**state, **other}:
-        if name not in per_rank_keys and state.get(name) != other.get(name):
+        # The ranks may have different files, or different fingerprints of the same files.
+        if name not in per_rank_keys and fingerprints.trim(state.get(name)) != fingerprints.trim(other.get(name)):
             return name
     return None
 

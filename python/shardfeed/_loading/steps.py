@@ -78,7 +78,7 @@ def positions_in_epoch(reader: Reader, step: Step, place: Place) -> range:
     global_start = global_batch * global_size
 
     # Find this rank's share of the global batch, as offsets from global_start. In the example, rank 1 has 1, 3, 5, 7.
-    actual_size = min(global_size, reader.table["rows"] - global_start)  # the epoch's last one may be smaller
+    actual_size = min(global_size, reader.table_of(step.epoch)["rows"] - global_start)  # the last may be smaller
     share = slots(actual_size, rank, world) if reader.table["slots"] else range(rank, actual_size, world)
     upper_bound = global_start + global_size + 1  # need not be exact: the batch uses one position for each sample
     positions_of_rank = range(global_start + share.start, upper_bound, share.step)

@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections.abc import Callable, Generator, Sequence
 
 from .._batches.step import Step
+from .._data import fingerprints
 from .._data.dataset import Dataset
 from .._data.files import Files
 from .._loading.stepper import Stepper
@@ -41,7 +42,7 @@ class CountedFiles(WriteSource):
         self.stored, self.classes = stepper.table["stored"], self.data.categories
 
     def fingerprint_input(self) -> object:
-        return self._stepper.table["version"], self._stepper.table["order"]
+        return self._stepper.table["version"], fingerprints.trim(self._stepper.table["order"])
 
     def stamp(self) -> str:
         return self._stepper.files_fingerprint()

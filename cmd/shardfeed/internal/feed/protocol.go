@@ -156,6 +156,16 @@ type ResumeResult struct {
 	Skip     int    // number of batches already consumed in Epoch
 	Order    string // the new value of Table.Order
 	Recorded bool   // true if a new process needs the cursor to reproduce the order; see pipeline.SavedOrder
+	// OldFiles is set if files were added, and Epoch finishes on the old ones. Order then applies to the other epochs.
+	OldFiles *EpochTable
+}
+
+// EpochTable contains the fields of [Table] that are different for one epoch.
+type EpochTable struct {
+	Epoch   int    `json:"epoch"`
+	Order   string `json:"order"`
+	Rows    int    `json:"rows"`
+	Batches int    `json:"batches"`
 }
 
 // Column describes a column of the batches.
@@ -179,6 +189,9 @@ type Call struct {
 	Resume *sampler.Cursor
 	// ParseOrder parses a cursor's Order string into a pipeline.SavedOrder.
 	ParseOrder *string
+	// CompareFiles has two Order strings. The result says how the second one's files differ from the first one's, and
+	// is empty if they match.
+	CompareFiles *[2]string
 	// Stats requests the time spent in each pipeline stage, and the worker and prefetch statistics.
 	Stats bool
 	// Rows requests the rows of a step, in the encoding of package rows.

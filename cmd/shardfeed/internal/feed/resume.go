@@ -1,12 +1,14 @@
 package feed
 
 import (
+	"cmp"
 	"encoding/json"
 	"errors"
 	"strings"
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/base/fault"
+	"github.com/shardfeed/shardfeed/internal/rows/fingerprint"
 	"github.com/shardfeed/shardfeed/pipeline"
 	"github.com/shardfeed/shardfeed/sampler"
 )
@@ -17,8 +19,24 @@ func (s *server) resume(c sampler.Cursor) ([]byte, error) {
 	if err != nil {
 		return nil, invalidRequest{errors.New(s.request.resumeErrorMessage(err))}
 	}
-	order := s.pipeline.Cursor(batch.Step{}).Order
-	return json.Marshal(ResumeResult{Epoch: epoch, Skip: skip, Order: order, Recorded: pipeline.ParseOrder(order).Recorded})
+	orderOf := func(epoch int) string { return s.pipeline.Cursor(batch.Step{Epoch: epoch}).Order }
+	result := ResumeResult{Epoch: epoch, Skip: skip, Order: orderOf(0)}
+	if !s.pipeline.HasStreams() && orderOf(epoch) != orderOf(epoch+1) {
+		result.Order = orderOf(epoch + 1)
+		result.OldFiles = &EpochTable{epoch, orderOf(epoch), s.pipeline.Sampler().Order.Len(), s.pipeline.Steps()}
+	}
+	result.Recorded = pipeline.ParseOrder(result.Order).Recorded
+	return json.Marshal(result)
+}
+
+// compareFiles handles Call.CompareFiles.
+func compareFiles(savedOrder, currentOrder string) ([]byte, error) {
+	saved, _, savedErr := fingerprint.Cut(savedOrder)
+	current, _, currentErr := fingerprint.Cut(currentOrder)
+	if err := cmp.Or(savedErr, currentErr); err != nil {
+		return nil, invalidRequest{errors.New(StateErrorMessage(err))}
+	}
+	return json.Marshal(saved.Mismatch(current))
 }
 
 // resumeErrorMessage formats an error about an incompatible saved state for Python users. Python has no global batch

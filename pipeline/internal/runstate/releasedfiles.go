@@ -10,16 +10,16 @@ import (
 	"github.com/shardfeed/shardfeed/pipeline/internal/view"
 )
 
-// FilesFingerprint identifies the first Count files of a mixture's source. A resumed run uses it to check that a
-// source that has grown still begins with its original files. The zero value means that the files are unknown.
-type FilesFingerprint struct {
+// releasedFiles identifies the first Count files of a mixture's source in a state from before v0.13.0. Later states
+// use package fingerprint instead. The zero value means that the files are unknown.
+type releasedFiles struct {
 	Count   int    `json:"count"`
 	Hash    string `json:"hash"`              // a hash of the file names and sizes
 	Excerpt string `json:"excerpt,omitempty"` // a hash of some bytes of the first file, if it is local
 }
 
 // fingerprintFiles returns a fingerprint of the first maxFiles files in s, or of all files if there are fewer.
-func fingerprintFiles(s *view.Set, maxFiles int) (f FilesFingerprint) {
+func fingerprintFiles(s *view.Set, maxFiles int) (f releasedFiles) {
 	hash := sha256.New()
 	for _, table := range s.Tables() {
 		for name, size := range table.Files() {
@@ -61,7 +61,7 @@ func hashExcerpt(s *view.Set) string {
 
 // differsFrom reports whether the first f.Count files in s do not match the fingerprint. It returns false if f is the
 // zero value.
-func (f FilesFingerprint) differsFrom(s *view.Set) bool {
+func (f releasedFiles) differsFrom(s *view.Set) bool {
 	if f.Count == 0 {
 		return false
 	}

@@ -1,0 +1,46 @@
+package view
+
+import (
+	"maps"
+	"slices"
+
+	"github.com/shardfeed/shardfeed/internal/rows/fingerprint"
+)
+
+// Fingerprint returns the fingerprint of the set's files, which is zero if it has none. The first call reads excerpts
+// of the files.
+func (s *Set) Fingerprint() fingerprint.Dataset {
+	s.fingerprintOnce.Do(func() {
+		var listings []*fingerprint.Listing
+		rows, classes := 0, map[string][]string{}
+		for _, t := range s.tables() {
+			if listing := t.fileTraits().Files; listing != nil {
+				listings = append(listings, listing)
+			}
+		}
+		if !s.hasStreams { // a stream has no row count, and its categories are listed in its options
+			for _, table := range slices.Backward(s.Tables()) { // the first table's names take precedence
+				rows += table.Len()
+				for _, column := range table.Columns() {
+					if column.Classes != nil {
+						classes[column.Name] = column.Classes
+					}
+				}
+				maps.Copy(classes, table.Categories())
+			}
+		}
+		s.fingerprint = fingerprint.New(listings, rows, classes, s.warn)
+	})
+	return s.fingerprint
+}
+
+// HasOnlyFiles reports whether all tables of the set are files, so that its fingerprint covers all rows.
+func (s *Set) HasOnlyFiles() bool { return len(s.Tables()) == len(s.tables()) }
+
+// HashSelection returns a hash of a list of rows, or "" if rows is nil.
+func HashSelection(rows []int) string {
+	if rows == nil {
+		return ""
+	}
+	return hashNumbers(rows)
+}
