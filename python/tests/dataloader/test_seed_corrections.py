@@ -195,6 +195,15 @@ def test_corrected_noise_does_not_depend_on_workers(program):
     assert run(program) == run(program, num_workers=2) == run(program, num_workers="auto")
 
 
+def test_rerun_with_other_workers_is_not_a_second_view():
+    def read(workers):
+        seed_all(4)
+        return batches_to_lists(DataLoader(dataset, 2, num_workers=workers, worker_init_fn=vary_numpy))
+
+    dataset = Noisy(ROWS)
+    assert read("auto") == read(2) == read("auto") == read(0)
+
+
 def test_views_stay_different_beyond_remembered_loaders():
     iterations = run(partial(new_loader_for_each_view, count=corrections._MAX_SEEN + 4))
     assert len(set(map(repr, iterations))) == len(iterations)
@@ -222,6 +231,7 @@ def test_image_folder_has_different_views_and_fixed_noise(workers, tmp_path):
     first, second = read_views()
     assert not any(map(torch.equal, first, second))
     assert all(map(torch.equal, read_views(), (first, second)))
+    assert loaders[1].stats()["native"]["samples"] == 2 * len(second)
 
 
 def test_rows_are_read_again_only_for_first_correction():

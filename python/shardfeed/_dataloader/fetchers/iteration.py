@@ -9,7 +9,6 @@ from typing import Protocol
 
 from ..reading.reader_spec import ReaderTask, Result
 from ..seeding.batch_seeds import BatchTask
-from ..seeding.first_batch import FirstBatch
 from ..state.record import Progress
 
 
@@ -41,8 +40,8 @@ class Iteration(Protocol):
 class CorrectingIteration(Iteration, Protocol):
     """An Iteration whose readers set Result.first. Only MapIteration asks them to."""
 
-    def correct_seeds(self, task: BatchTask, batch: FirstBatch) -> bool:
-        """Report whether `batch` has changed the seeds. If so, all undelivered tasks must be reseeded and run again."""
+    def correct_seeds(self, task: BatchTask, result: Result) -> bool:
+        """Report whether result.first changes the seeds. If so, undelivered tasks must be reseeded and run again."""
 
     def reseed(self, task: BatchTask) -> BatchTask:
         """Return `task` with the corrected seeds."""

@@ -16,6 +16,7 @@ from __future__ import annotations
 import itertools
 from collections import deque
 from collections.abc import Iterable, Iterator
+from dataclasses import replace
 from time import perf_counter
 
 from torch.utils.data import DataLoader, Sampler, Subset
@@ -25,7 +26,6 @@ from ..._workers.outputs.copying import copy_row
 from ..fetchers.fetching import Fetcher
 from ..reading.reader_spec import Result
 from ..seeding.batch_seeds import BatchTask, batch_key, with_corrected_keys
-from ..seeding.first_batch import FirstBatch
 from ..seeding.loader_setup import LoaderSetup
 from ..seeding.run_seeds import count_repeat
 from ..state import sampler_states
@@ -110,18 +110,21 @@ class MapIteration:
         with self._position.shuffling.use_saved_rngs(self._unrestored_generators):
             return self._sample_task()
 
-    def correct_seeds(self, task: BatchTask, batch: FirstBatch) -> bool:
+    def correct_seeds(self, task: BatchTask, result: Result) -> bool:
         """Correct the seeds, given the first batch that used random numbers. Report whether they have changed.
 
         If so, the caller must pass all undelivered tasks to reseed, including `task`, and run them again.
         """
-        if self._has_corrected_seeds:  # a new worker has reported the batch again
+        if result.first is None or self._has_corrected_seeds:  # a new worker may report the batch again
             return False
         self._has_corrected_seeds = True
         corrector, has_auto_workers = self._position.seed_corrector, self._position.times.pacer.settings.auto
-        self.record.seed_history = corrector.correct(self, self._samplers, task, batch, has_auto_workers)
+        self.record.seed_history = corrector.correct(self, self._samplers, task, result.first, has_auto_workers)
         reseeded = self.reseed(task)
-        return (reseeded.key, reseeded.other_keys) != (task.key, task.other_keys)
+        has_changed = (reseeded.key, reseeded.other_keys) != (task.key, task.other_keys)
+        if has_changed and result.native is not None:  # a reader reports its self-checks and their warnings only once
+            self._position.times.native.add(replace(result.native, samples=0, python_samples=0))
+        return has_changed
 
     def reseed(self, task: BatchTask) -> BatchTask:
         """Return `task` with the keys that result from the current corrections to the seeds."""

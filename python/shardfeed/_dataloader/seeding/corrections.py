@@ -36,6 +36,7 @@ from .first_batch import FirstBatch
 from .loader_setup import LoaderSetup
 from .rank_variants import choose_variants
 
+_GENERATORS = "random", "numpy", "torch"
 _MAX_SEEN = 16  # the number of other loaders to remember
 _MAX_PAST = 8  # the number of iterations that each loader remembers
 _MAX_AHEAD = 1  # how many batches one loader may be ahead of another that is read together with it
@@ -97,7 +98,7 @@ class SeedCorrector:
         if has_auto_workers and iteration.setup.has_worker_init:
             self._warn_if_workers_repeat(rows, batch, record.base_seed)
         if record.workers and (has_auto_workers or not iteration.setup.has_worker_init):
-            origins = dict.fromkeys(origins, record.base_seed)  # unlike the states, this is the same in every worker
+            origins = {}  # use the base seed, which is the same whichever worker has built the batch
         current = PastIteration(rows, bool(record.workers), record.base_seed, origins, SeedKey(*record.key), {})
         # In the middle of a resumed iteration or of the life of persistent workers, PyTorch's states are unknown.
         if batch.is_from_start and record.passes == 0:
@@ -132,7 +133,7 @@ class SeedCorrector:
         history = history._replace(reused={})
         if any(corrected.key_for(name, default_key) != history.key_for(name, default_key) for name in used):
             history = corrected
-        current = current._replace(keys={name: history.key_for(name, default_key) for name in current.origins})
+        current = current._replace(keys={name: history.key_for(name, default_key) for name in _GENERATORS})
         history = history._replace(past=(*(each for each in history.past if each != current), current)[-_MAX_PAST:])
 
         for outdated in _from_earlier_run(current, _seen_by_others(self, current, iteration.setup)):
@@ -147,7 +148,7 @@ class SeedCorrector:
         same_seeds = [each for each in others if each.past.default_key == current.default_key and each not in outdated]
         paired = [each for each in same_seeds if self._is_paired_with(each, history)]
         views, reused = dict(history.views), {}
-        for name in current.origins:
+        for name in _GENERATORS:
             own_key = current.default_key._replace(view=views.get(name, 0))
             key_to_repeat = _find_key_to_repeat(name, current, history, others)
             if key_to_repeat is not None:
@@ -224,12 +225,12 @@ class _SeenIteration:
     def differs_in_pytorch(self, current: PastIteration, name: str) -> bool:
         """Report whether PyTorch would give this iteration and `current` different numbers from a generator."""
         if current.has_workers:
-            return self.past.origins[name] != current.origins[name]
+            return not self.past.has_same_origin(current, name)
         return not self.is_restarted_by(current)  # otherwise, one loader advances the generators for the other
 
     def repeats_in_pytorch(self, current: PastIteration, name: str) -> bool:
         """Report whether `current` must get this iteration's numbers from a generator, as it would in PyTorch."""
-        if self.differs_in_pytorch(current, name) or self.past.origins[name] != current.origins[name]:
+        if self.differs_in_pytorch(current, name) or not self.past.has_same_origin(current, name):
             return False
         # A program that reseeds and starts a new loader at a later epoch is resuming, and needs that epoch's seeds.
         earlier_key, key = self.past.default_key, current.default_key
@@ -271,11 +272,9 @@ def _find_key_to_repeat(
 
 def _repeats_own_iteration(earlier: PastIteration, current: PastIteration, name: str) -> bool:
     """Report whether PyTorch would give two iterations of one loader the same numbers from a generator."""
-    is_reseeded = earlier.base_seed == current.base_seed
-    if earlier.has_workers != current.has_workers:  # num_workers has changed at a restart, and so have the origins
-        return is_reseeded
     # Without workers, equal origins alone prove nothing, because we restore the generators after each batch.
-    return earlier.origins[name] == current.origins[name] and (current.has_workers or is_reseeded)
+    is_reseeded = earlier.base_seed == current.base_seed
+    return earlier.has_same_origin(current, name) and (current.has_workers or is_reseeded)
 
 
 def _may_differ_between_ranks(record: Record, samplers: SamplerStack, batch: FirstBatch) -> bool:
@@ -293,8 +292,9 @@ def _compare_with_ranks(
     history: SeedHistory, current: PastIteration, used: frozenset[str], rank: int, samplers: SamplerStack
 ) -> SeedHistory:
     """Return `history` with this rank's variants. Those from a loaded state are kept, but other ranks need our turn."""
-    seeds = {name: f"{tuple(history.key_for(name, current.default_key))} {current.rows}" for name in current.origins}
-    variants = choose_variants(rank, type(unwrap_subsets(samplers.dataset)).__name__, seeds, current.origins)
+    seeds = {name: f"{tuple(history.key_for(name, current.default_key))} {current.rows}" for name in _GENERATORS}
+    origins = current.origins or dict.fromkeys(_GENERATORS, current.base_seed)
+    variants = choose_variants(rank, type(unwrap_subsets(samplers.dataset)).__name__, seeds, origins)
     if history.variants is not None:
         return history
     return history._replace(variants={} if used.isdisjoint(variants) else variants)

@@ -24,9 +24,15 @@ class PastIteration(NamedTuple):
     rows: str  # identifies the batch's indices, its position in the epoch, the shard and the Dataset's structure
     has_workers: bool
     base_seed: int  # the seed that PyTorch draws when an iteration starts
-    origins: dict[str, int]  # a checksum of the state that each generator would have had in PyTorch
+    origins: dict[str, int]  # a checksum of each generator's state in PyTorch; empty if the base seed stands for them
     default_key: SeedKey  # the key without any correction
     keys: dict[str, SeedKey]  # the key from which each generator was seeded
+
+    def has_same_origin(self, other: PastIteration, generator: str) -> bool:
+        """Report whether PyTorch would have started a generator from the same state in both iterations."""
+        if self.origins and other.origins and self.has_workers == other.has_workers:
+            return self.origins[generator] == other.origins[generator]
+        return self.base_seed == other.base_seed
 
 
 class SeedHistory(NamedTuple):
