@@ -20,6 +20,7 @@ from hashlib import blake2b
 from typing import Any
 
 from .._batches.step import Step
+from .._data import fingerprints
 from .._running import detection
 from .._running.gathering import set_if_absent
 from .._running.numbered.sharding import ShardingCheck
@@ -52,16 +53,26 @@ def check(key: str, reader: Reader) -> None:
     if world_size == 1 or may_be_subgroup:
         return
     is_shuffled = reader.request["Order"] != "sequential"
-    order, _, _ = reader.initial_order.partition(" {")  # the JSON that may follow has paths, which may differ
-    own = {"rank": rank, "order": order, "seed": reader.request["Seed"] if is_shuffled else None}
+    files, order = fingerprints.split(reader.initial_order)
+    own = {
+        "rank": rank,
+        "files": files,
+        "order": order.partition(" {")[0],  # the JSON that may follow has paths, which may differ
+        "seed": reader.request["Seed"] if is_shuffled else None,
+    }
     attempt = os.environ.get("TORCHELASTIC_RESTART_COUNT", "0")  # torchrun's store outlives the ranks
     other = set_if_absent(f"loader/{attempt}/{world_size}/{key}", own) or own
-    if other["rank"] != rank and (problem := _difference(own, other)):
+    if other["rank"] != rank and (problem := _difference(own, other, reader)):
         raise ValueError(f"The ranks cannot divide the Loader's rows without repeating and missing some. {problem}")
 
 
-def _difference(own: dict[str, Any], other: dict[str, Any]) -> str:
+def _difference(own: dict[str, Any], other: dict[str, Any], reader: Reader) -> str:
     """Describe how the settings of two ranks differ, and what to do. Return "" if they match."""
+    if change := fingerprints.mismatch(reader.calls(), other["files"], own["files"]):
+        return (
+            f"Rank {own['rank']} has different files than rank {other['rank']}: {change}. Give the Loader the same "
+            f"files on all ranks. {_OWN_DATA}"
+        )
     if own["order"] != other["order"]:
         return (
             f"Rank {own['rank']} has the data and order {own['order']!r:.200}, but rank {other['rank']} has "

@@ -110,11 +110,16 @@ def check_loader_settings(rank):
     longer = write_rows(f"longer-{rank}.jsonl", range(24 + 8 * rank))
     for data in copy, range(24), Stream(copy, length=24):
         assert "Pass the same seed on all ranks" in read(data, seed=rank)[2]
-    assert "Give the Loader the same data" in read(longer)[2]
+    reordered = write_rows(f"reordered-{rank}.jsonl", range(24)[:: -1 if rank else 1])
+    for data in longer, reordered, Stream(reordered, length=24):
+        report = read(data)[2]
+        assert "Give the Loader the same files" in report, report
+    assert "Give the Loader the same data" in read(range(24 + rank))[2]
 
     if rank == 0:  # a Loader on one rank neither waits nor displaces the later ones
         assert len(list(Loader(range(8), 4, seed=9, num_workers=0))) == 1
     assert_divided(*read(copy, seed=42))
+    assert "error" not in read(Stream(copy, length=24))[2]
     assert_divided(*read(copy, seed=rank, shuffle=False))
     first, second, report = read(longer, seed=rank, rank=0, world_size=1)
     assert (sorted(first), sorted(second), report) == (list(range(24)), list(range(32)), "")
