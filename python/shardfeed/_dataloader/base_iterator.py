@@ -26,6 +26,7 @@ from typing import cast
 from torch.utils.data import IterableDataset
 from torch.utils.data.dataloader import _BaseDataLoaderIter
 
+from .._base.warning import accepts_wrong_resume
 from .._random.states import keeping_cuda_states
 from .._running import ranks
 from .._workers.inspection.init_generators import Reseeding
@@ -45,7 +46,7 @@ from .state.rank_sharding import has_only_known_samplers, share_of
 from .state.record import Record, SamplerStates
 from .state.sampler_stack import SamplerStack, Snapshot, TorchLoader
 from .tracking import resume_checks, resume_warnings
-from .tracking.position import Position
+from .tracking.position import Position, load_dataset_state
 from .tracking.torch_iterator import indices_of, is_patched
 from .tracking.torchdata_states import TorchdataState
 
@@ -68,7 +69,10 @@ class BaseIterator(_BaseDataLoaderIter):
     def _begin_iteration(self, loader: TorchLoader) -> None:
         """Resume from the loaded state if there is one, and otherwise start a new epoch."""
         position = self._position
+        position.restore_after_peek(loader)
         samplers = SamplerStack.of(loader)
+        if position.at_load is not None:
+            position.at_load.begin_iteration(samplers)
         torchdata_state = position.pending if isinstance(position.pending, TorchdataState) else None
         if torchdata_state is not None:
             position.pending = self._convert_torchdata_state(torchdata_state, loader, samplers)
@@ -76,7 +80,7 @@ class BaseIterator(_BaseDataLoaderIter):
         self._samplers = samplers
         is_iterable = isinstance(loader.dataset, IterableDataset)
         self._tracks_epoch_in_state = is_iterable and resume_checks.tracks_epoch_in_state(loader.dataset)
-        position.finalize_record(samplers, self)  # completes the previous iteration's record
+        position.finalize_record(samplers)  # completes the previous iteration's record
         if self._began_from is not None:
             was_in_torchdata_loop = torchdata_state is not None and not torchdata_state.left
             self._begin_from_checkpoint(loader, samplers, self._began_from, was_in_torchdata_loop)
@@ -158,10 +162,18 @@ class BaseIterator(_BaseDataLoaderIter):
         `was_in_torchdata_loop` means that torchdata saved the state before the training loop had left the iteration.
         """
         resume_checks.check_dataset_style(saved, isinstance(loader.dataset, IterableDataset))
+        resume_checks.check_complete(saved, samplers)
         self._shutdown_workers()  # running workers were not started with the saved base seed
+        starts_next_epoch = saved.over or resume_checks.is_later_epoch(saved, samplers.epoch())
+        if not starts_next_epoch:  # the program may have reset the Dataset for the epoch, as with set_epoch
+            load_dataset_state(samplers, saved.dataset_state)
+        at_load = self._position.at_load
+        has_unrestored_rngs = at_load is not None and at_load.has_unrestored_rngs(samplers)
         samplers.track_generators_of(saved.start)
         self._initialize_with_saved_seeds(loader, samplers, saved)
         record = self._new_record(loader, samplers, saved.passes, saved.start)
+        if at_load is not None:  # otherwise the state is from torchdata
+            resume_checks.check_data(saved, record, samplers, at_load, starts_next_epoch)
         # Two libraries expect the rest of the saved epoch even if it is empty: torchdata, and Accelerate with its
         # skip_first_batches, which sets samplers.skip.
         is_skipping = samplers.skip > 0
@@ -175,6 +187,11 @@ class BaseIterator(_BaseDataLoaderIter):
                 make_dummy_iter_calls(samplers, self._position, saved, record)
                 has_resumed = False
         if not has_resumed:
+            was_epoch_set = at_load is not None and at_load.was_epoch_set
+            resume_warnings.check_next_epoch(saved, samplers, was_epoch_set, self._position.is_in_framework)
+            if not self._position.seeds.can_use_saved_rngs(saved, samplers):
+                resume_warnings.check_other_seed(saved, record, samplers, has_unrestored_rngs)
+            resume_warnings.check_other_ranks_dataset(saved, record, samplers)
             self._begin_next_epoch(loader, samplers, saved, record)
 
     def _begin_next_epoch(self, loader: TorchLoader, samplers: SamplerStack, saved: Record, record: Record) -> None:
@@ -182,8 +199,6 @@ class BaseIterator(_BaseDataLoaderIter):
 
         `saved` is the checkpoint, and `record` contains the current run's settings.
         """
-        use_saved_rngs = self._position.seeds.can_use_saved_rngs(saved, samplers)
-        resume_warnings.warn_if_epoch_repeats(saved, record, samplers, use_saved_rngs)
         # Persistent workers keep their base seed between epochs. To reproduce that, treat the new workers as the saved
         # ones, by continuing their count of passes.
         continues_workers = saved.persistent and record.persistent
@@ -219,15 +234,34 @@ class BaseIterator(_BaseDataLoaderIter):
         return True
 
     def _resume_iterable(self, loader: TorchLoader, samplers: SamplerStack, saved: Record, record: Record) -> bool:
-        if resume_checks.check_epoch_is_later(saved, samplers.epoch()):  # set_epoch has moved past the saved epoch
-            return False
+        epoch = samplers.epoch()
+        resume_checks.check_epoch_is_not_earlier(saved, epoch)
+        if not resume_checks.is_later_epoch(saved, epoch):
+            self._continue_iterable(loader, samplers, saved, record)
+            return True
+        # set_epoch has moved past the saved epoch. That is right if the state was saved at the epoch's last batch,
+        # which only reading the Dataset can show.
+        has_batches_left = None
+        if saved.was_open and not saved.over and not accepts_wrong_resume():
+            try:
+                with suppress(ValueError):  # the saved position cannot be reached
+                    has_batches_left = self._continue_iterable(loader, samplers, saved, record).next() is not None
+            finally:
+                self._shutdown_workers()
+                samplers.set_epoch(epoch)
+        if has_batches_left is not False:
+            resume_checks.check_skipped_rest(saved, epoch, is_known=bool(has_batches_left))
+        return False
+
+    def _continue_iterable(self, loader: TorchLoader, samplers: SamplerStack, saved: Record, record: Record) -> Fetcher:
+        """Bring an IterableDataset to its saved position, and return the fetcher of the remaining batches."""
         resume_checks.check_iterable(saved, record, loader.dataset)
         samplers.set_epoch(saved.epoch)
         fetcher = self._start_fetcher(loader, record)
         self._sampler_iter = iter(self._index_sampler)
         self._iteration = iteration = IterableIteration(loader, samplers, record, self._patched_indices())
         iteration.resume(fetcher, saved)
-        return True
+        return fetcher
 
     def _new_record(self, loader: TorchLoader, samplers: SamplerStack, passes: int, start: Snapshot) -> Record:
         """Create the Record that tracks a new iteration's progress for state_dict."""

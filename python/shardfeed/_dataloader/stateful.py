@@ -12,11 +12,10 @@ from typing import Any, TypeVar
 import torch
 from torch.utils.data import BatchSampler, IterableDataset, Sampler
 
-from .._base.warning import ResumeWarning, warn
 from .._running.samplers import remaining_items
 from .loader import DataLoader
 from .map_style.compact_orders import randperm
-from .state.dataset_state import DatasetState
+from .tracking.position import Position
 
 _T_co = TypeVar("_T_co", covariant=True)
 _SIGNATURE = inspect.signature(torch.utils.data.DataLoader.__init__)
@@ -59,7 +58,8 @@ class StatefulDataLoader(DataLoader[_T_co]):
     state_dict uses shardfeed.DataLoader's format, which is exact after every batch, so snapshot_every_n_steps has no
     effect.
 
-    Unlike torchdata, this class does not save the state_dict of a map-style Dataset, and warns if the Dataset has one.
+    The state includes the state_dict of a map-style Dataset. Unlike torchdata's, it has only the main process's copy,
+    so resuming raises ValueError if the state was saved while workers had their own copies.
     """
 
     __module__ = "shardfeed"
@@ -79,16 +79,14 @@ class StatefulDataLoader(DataLoader[_T_co]):
             vars(self)["sampler"] = EagerRandomSampler(dataset, self.generator)
         if self.batch_size is not None:
             vars(self)["batch_sampler"] = EagerBatchSampler(self.sampler, self.batch_size, self.drop_last)
-        if hasattr(type(dataset), "state_dict") and DatasetState(dataset).is_usable:
-            warn(
-                "Unlike torchdata, shardfeed does not save the state_dict of your map-style Dataset "
-                f"({type(dataset).__name__}). Save and load that state yourself, or keep using torchdata if the "
-                "workers modify it. To silence this warning, rename the Dataset's state_dict method.",
-                ResumeWarning,
-            )
 
     # Frameworks inspect the signature to rebuild a loader.
     __init__.__signature__ = _SIGNATURE.replace(parameters=[*_SIGNATURE.parameters.values(), _SNAPSHOTS])  # type: ignore[attr-defined]
+
+    def _position(self, shared: Position | None = None) -> Position:
+        position = super()._position(shared)
+        position.saves_dataset_state = True
+        return position
 
     def load_state_dict(self, state_dict: Mapping[str, Any]) -> None:
         """Make the next iteration resume from a state saved by this class or by torchdata.

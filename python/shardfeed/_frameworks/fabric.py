@@ -52,6 +52,7 @@ def on_iter(original: Function, self: Any) -> Iterator[object]:
         return
     position = loader._position()
     position.mark_in_framework()
+    position.restore_after_peek(loader)
     if next_epoch(position.loaded) is not None:
         self._num_iter_calls = next_epoch(position.loaded)
     epoch = self._num_iter_calls

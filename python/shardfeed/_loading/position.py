@@ -338,7 +338,7 @@ class Position:
     ) -> IterationProgress:
         """Start tracking a new iteration, consume any loaded state, and return the iteration's progress record."""
         if self._is_newly_loaded and not is_endless(reader):
-            self.save_check.warn_if_cycled()
+            self.save_check.check_not_cycled(is_mid_epoch=first_batch > 0)
         loaded, loaded_epoch = self._loaded, self.epoch
         resumes_at_epoch_end = sampler_info(self._loaded).last and first_batch > 0
         tracks_sampler_epoch = self.sampler_epoch is not None

@@ -17,7 +17,7 @@ from enum import Enum
 from typing import NamedTuple
 from weakref import WeakSet, ref
 
-from .._base.warning import ResumeWarning, warn
+from .._base.warning import ResumeWarning, refuse_resume, warn
 from .cycles import is_cycled
 
 _USE_BATCHES = "read the data with loader.batches(start=step), and save only the step number"
@@ -48,8 +48,13 @@ _ONLY_NUMBERED = (
     "number of batches that you have trained on instead, and pass it to batches() as start."
 )
 _CYCLED = (
-    "itertools.cycle(loader) cannot resume, because it stores the batches of one iteration and repeats only those. "
-    f"After load_state_dict(), they may be just the rest of the saved epoch. Instead of cycle(), {_USE_BATCHES}."
+    "itertools.cycle(loader) cannot resume exactly, because it stores the batches of one iteration and repeats only "
+    f"those. Instead of cycle(), {_USE_BATCHES}."
+)
+_CYCLED_REST = (
+    "itertools.cycle(loader) would repeat only the rest of the saved epoch, because it stores the batches of one "
+    "iteration. Replace it with itertools.chain.from_iterable(itertools.repeat(loader)), which iterates again for "
+    f"each epoch. Alternatively, {_USE_BATCHES}."
 )
 
 _MAX_SAVES = 4  # the number of unconfirmed states to remember
@@ -134,6 +139,11 @@ class SaveCheck:
                 save.expect = Expect.NOTHING
             save.generators = None
 
+    @property
+    def has_numbered_batches(self) -> bool:
+        """Whether the program has used loader.batches()."""
+        return self._has_numbered_batches
+
     def note_numbered_batches(self) -> None:
         """Record that the program uses loader.batches(), whose progress state_dict does not track."""
         self._has_numbered_batches = True
@@ -206,9 +216,16 @@ class SaveCheck:
         """Warn that a saved state would resume an iteration that the program has abandoned."""
         self._warn_once(_ABANDONED)
 
-    def warn_if_cycled(self) -> None:
-        """Warn if itertools.cycle wraps the loader. This scans the heap, so call it only once per load_state_dict."""
-        if is_cycled(self._iterators):
+    def check_not_cycled(self, is_mid_epoch: bool) -> None:
+        """Raise ValueError if itertools.cycle would repeat the rest of a resumed epoch, and warn if a whole epoch.
+
+        This scans the heap, so call it only once per load_state_dict.
+        """
+        if not is_cycled(self._iterators):
+            return
+        if is_mid_epoch:
+            refuse_resume(_CYCLED_REST)
+        else:
             warn(_CYCLED, ResumeWarning)
 
     def _warn_once(self, message: str) -> None:

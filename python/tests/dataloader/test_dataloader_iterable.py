@@ -467,7 +467,7 @@ def test_dataset_position_carries_across_epochs_on_same_rank():
     with as_rank(0):
         state = state_after(DataLoader(Endless(), 2), None)
         assert rows_of(make_resumed_loader(state, Endless(), 2)) == [5, 6, 7, 8]
-    with as_rank(1), pytest.warns(UserWarning, match="restarts from its first epoch"):
+    with as_rank(1), pytest.raises(ValueError, match="restarts from its first epoch"):
         iter(make_resumed_loader(state, Endless(), 2))
 
 

@@ -379,11 +379,11 @@ def test_state_saved_after_last_batch_resumes_at_next_epoch():
     assert batches_to_lists(loader) == batches_to_lists(first)
     loader.load_state_dict(state)
     loader.sampler.set_epoch(2)
-    with pytest.warns(UserWarning, match="will be repeated. Start the training loop at epoch 3"):
+    with pytest.raises(ValueError, match="will be repeated. Start the training loop at epoch 3"):
         iter(loader)
 
 
-def test_resume_warns_if_sampler_hides_its_epoch():
+def test_resume_raises_if_sampler_hides_its_epoch():
     class HiddenEpochSampler(EagerSampler):
         def __iter__(self):
             self.generator += 1
@@ -391,7 +391,7 @@ def test_resume_warns_if_sampler_hides_its_epoch():
 
     loader = DataLoader(Noisy(), 11, sampler=HiddenEpochSampler(0))
     batches_to_lists(loader)
-    with pytest.warns(UserWarning, match="may repeat earlier ones"):
+    with pytest.raises(ValueError, match="may repeat earlier ones"):
         iter(make_resumed_loader(state_after(loader, 2), Noisy(), 11, sampler=HiddenEpochSampler(0)))
 
 
@@ -420,13 +420,6 @@ def test_resume_raises_if_dataset_changed(data):
     assert len(batches_to_lists(make_resumed_loader(state, data(1), 4))) == 4
     with pytest.raises(ValueError, match="The Dataset has changed"):
         iter(make_resumed_loader(state, data(-1), 4))
-
-
-def test_warns_if_peeking_consumes_loaded_state():
-    loader = make_resumed_loader(state_after(DataLoader(Noisy(), 4), 2))
-    next(iter(loader))
-    with pytest.warns(UserWarning, match="used up the loaded state and stopped after one batch"):
-        iter(loader)
 
 
 def test_resume_is_exact_if_set_epoch_is_never_called():

@@ -177,11 +177,6 @@ def test_shuffled_torchdata_state_requires_stateful_dataloader():
         shardfeed.DataLoader(ROWS, 4, shuffle=True).load_state_dict(torchdata_state_after_two_batches(shuffle=True))
 
 
-def test_warns_that_dataset_state_is_not_saved():
-    with pytest.warns(UserWarning, match="does not save the state_dict"):
-        StatefulDataLoader(WithState(ROWS))
-
-
 def test_torchdata_state_with_in_order_false_raises():
     loader = StatefulDataLoader(ROWS, 4, num_workers=2)
     loader.in_order = False

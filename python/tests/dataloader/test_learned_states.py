@@ -245,7 +245,8 @@ def test_v050_state_warns_that_sampler_updates_are_lost():
 
 
 @pytest.mark.parametrize("step", [2, 6])
-def test_sampler_state_from_other_rank_warns_and_is_not_loaded(step):
+def test_sampler_state_from_other_rank_is_not_loaded(step, monkeypatch):
+    monkeypatch.setenv("SHARDFEED_STRICT_RESUME", "accept")
     with mock.patch("shardfeed._running.ranks.rank_and_world_size", return_value=(0, 2)) as settings:
         _, checkpoints = train(ScoreSampler)
         settings.return_value = 1, 2

@@ -1,6 +1,6 @@
-"""Tests that the advice in each warning about resuming works.
+"""Tests that the advice in each error or warning about resuming works.
 
-Each test triggers a warning, and then follows its advice literally. The corrected program must yield the same rows
+Each test triggers one, and then follows its advice literally. The corrected program must yield the same rows
 as an uninterrupted run, without a warning.
 """
 
@@ -94,6 +94,14 @@ def assert_warns(*fragments):
     assert any(all(fragment in message for fragment in fragments) for message in messages), messages
 
 
+@contextlib.contextmanager
+def assert_refuses(*fragments):
+    """Assert that the block refuses to resume, with an error that contains every fragment."""
+    with pytest.raises(ValueError, match="SHARDFEED_STRICT_RESUME=accept") as caught:
+        yield
+    assert all(fragment in str(caught.value) for fragment in fragments), caught.value
+
+
 class HiddenEpochSampler:
     """A sampler that counts epochs internally, with no epoch attribute or state_dict."""
 
@@ -148,7 +156,7 @@ def make_distributed_loader(rank=0, ranks=2, batch_size=BATCH):
 
 def test_advice_when_resuming_at_later_epoch():
     expected = Run(make_distributed_loader())
-    with warns_once("the rest of epoch 1 is skipped", "start the training loop at epoch 1", NO_SKIP):
+    with assert_refuses("the rest of epoch 1 is skipped", "start the training loop at epoch 1", NO_SKIP):
         Run(make_distributed_loader(), expected.states[4], epoch=2, skips=1)
     with does_not_warn():
         assert Run(make_distributed_loader(), expected.states[4], epoch=1, skips=0).batches == expected.batches[4:]
@@ -157,7 +165,7 @@ def test_advice_when_resuming_at_later_epoch():
 @pytest.mark.parametrize("skips", [0, STEPS])
 def test_advice_when_finished_epoch_is_repeated(skips):
     expected = Run(make_distributed_loader())
-    with warns_once("the epoch will be repeated", "Start the training loop at epoch 2", NO_SKIP):
+    with assert_refuses("the epoch will be repeated", "Start the training loop at epoch 2", NO_SKIP):
         Run(make_distributed_loader(), expected.states[6], epoch=1, skips=skips)
     with does_not_warn():
         assert Run(make_distributed_loader(), expected.states[6], epoch=2, skips=0).batches == expected.batches[6:]
@@ -165,7 +173,7 @@ def test_advice_when_finished_epoch_is_repeated(skips):
 
 def test_advice_when_epoch_counter_restarts_at_zero():
     expected = Run(make_loader(SetEpochOnlySampler()))
-    with warns_once(
+    with assert_refuses(
         "same first batch as in an earlier epoch", "save the epoch number with the checkpoint and continue"
     ):
         Run(make_loader(SetEpochOnlySampler()), expected.ended[6], epoch=0)
@@ -188,9 +196,9 @@ def test_advice_when_peeking_consumes_loaded_state():
 
     expected, loader = Run(make()), make()
     loader.load_state_dict(expected.states[4])
-    next(iter(loader))
     with warns_once("an earlier iterator used up the loaded state", "move that call before load_state_dict"):
-        Run(loader, epoch=1)
+        for _ in range(2):  # a peek that is repeated on the same line cannot be told from a training loop
+            next(iter(loader))
     loader = make()
     with does_not_warn():
         next(iter(loader))
@@ -207,7 +215,9 @@ def test_advice_when_peeking_consumes_loaded_state():
 )
 def test_advice_for_sampler_with_hidden_epoch(checkpoint, words, fixed):
     state = getattr(Run(make_loader(HiddenEpochSampler())), checkpoint)[6]
-    with assert_warns(words, "stores self.epoch", "call set_epoch before each epoch", "state_dict and load_state_dict"):
+    with assert_refuses(
+        words, "stores self.epoch", "call set_epoch before each epoch", "state_dict and load_state_dict"
+    ):
         Run(make_loader(HiddenEpochSampler()), state, epoch=2)
     with does_not_warn():
         expected = Run(make_loader(fixed()))
@@ -219,8 +229,14 @@ def test_advice_for_unserializable_sampler_state():
         def state_dict(self):
             return {**super().state_dict(), "file": object()}
 
-    with warns_once("made to the sampler will be lost", "only numbers, strings, arrays and containers"):
-        Run(make_loader(UnserializableState()), learns=True)
+    with warns_once("sampler will be lost", "only numbers, strings, arrays and containers"):
+        saved = Run(make_loader(UnserializableState()), learns=True)
+    with assert_refuses("sampler would be lost", "Restore the sampler's state yourself"):
+        Run(make_loader(UnserializableState()), saved.ended[6], epoch=2, learns=True)
+    restored = UnserializableState()
+    restored.load_state_dict({"turn": 2, "score": 6})
+    with warns_once("sampler will be lost"):
+        assert Run(make_loader(restored), saved.ended[6], epoch=2, learns=True).batches == saved.batches[6:]
     with does_not_warn():
         expected = Run(make_loader(StatefulSampler()), learns=True)
         assert (
@@ -316,12 +332,13 @@ class ContinuingDataset(IterableDataset):
     ],
     ids=["hidden epoch", "changed sampler", "other seed", "IterableDataset", "lost scores", "other scores"],
 )
-def test_advice_for_state_saved_by_another_rank(make, steps, learns, words):
+def test_advice_for_state_saved_by_another_rank(make, steps, learns, words, request):
+    may_be_exact = request.node.callspec.id in ("changed sampler", "other scores")
     runs = run_on_ranks(make, learns=learns)
     # AllRanks also accepts a list with one state per rank.
     states = [run.ended.get(steps) or run.states[steps] for run in runs]
     with as_rank(1):
-        with assert_warns(words, OWN_STATE):
+        with (assert_warns if may_be_exact else assert_refuses)(words, OWN_STATE):
             Run(make(1), states[0], steps // STEPS, learns=learns)
         with does_not_warn():
             assert Run(make(1), states, steps // STEPS, learns=learns).batches == runs[1].batches[steps:]
@@ -336,20 +353,21 @@ class StatefulEpochSampler(EpochSampler):
 
 
 @pytest.mark.parametrize(
-    "make, fixed, words",
+    "make, fixed, assert_reports, words",
     [
         (
             lambda rank: make_loader(StatefulSampler(rank)),
             lambda rank: make_loader(StatefulEpochSampler(rank)),
+            assert_refuses,
             "only from self.epoch",
         ),
-        (make_loader_with_rank_seed, make_distributed_loader, "such as DistributedSampler"),
+        (make_loader_with_rank_seed, make_distributed_loader, assert_warns, "such as DistributedSampler"),
     ],
     ids=["hidden epoch", "other seed"],
 )
-def test_advice_for_added_rank_without_saved_state(make, fixed, words):
+def test_advice_for_added_rank_without_saved_state(make, fixed, assert_reports, words):
     state = run_on_ranks(make, 1)[0].ended[6]
-    with as_rank(1), assert_warns("If the world size must change", words):
+    with as_rank(1), assert_reports("If the world size must change", words):
         Run(make(1), state, epoch=2)
     state = run_on_ranks(fixed, 1)[0].ended[6]
     with as_rank(1), does_not_warn():
@@ -467,18 +485,23 @@ def test_advice_for_huggingface_shuffle_buffer():
         resume(lambda: make_huggingface_dataset(random.Random(0).sample(DATA, len(DATA))))
 
 
+class ForwardOnly(ContinuingDataset):
+    def load_state_dict(self, state):
+        self.at = max(self.at, state["at"])
+
+
 def test_advice_for_rollback_to_before_first_iteration():
-    loader = DataLoader(ContinuingDataset(), BATCH)
+    loader = DataLoader(ForwardOnly(), BATCH)
     state = loader.state_dict()
     expected = take(loader)
-    with warns_once(
+    with assert_refuses(
         "before the loader's first iteration",
         "a loader with a new Dataset",
         "save the state after calling iter(loader)",
     ):
         loader.load_state_dict(state)
     with does_not_warn():
-        loader = DataLoader(ContinuingDataset(), BATCH)
+        loader = DataLoader(ForwardOnly(), BATCH)
         loader.load_state_dict(state)
         assert take(loader) == expected
 
@@ -491,10 +514,6 @@ def test_advice_for_rollback_to_before_first_iteration():
 
 
 def test_advice_for_rollback_if_dataset_cannot_rewind():
-    class ForwardOnly(ContinuingDataset):
-        def load_state_dict(self, state):
-            self.at = max(self.at, state["at"])
-
     loader = DataLoader(ForwardOnly(), BATCH)
     batches = iter(loader)
     state = loader.state_dict()
@@ -583,14 +602,24 @@ def test_advice_for_thread_based_workers(monkeypatch):
     class Threads(multiprocessing.context.BaseContext):
         Process = multiprocessing.dummy.Process
 
-    # Only the warnings matter here, so don't start any threads. test_torch_calls.py tests real thread workers.
-    monkeypatch.setattr(torch.utils.data.dataloader, "_MultiProcessingDataLoaderIter", lambda loader: iter(()))
+    def in_main_process(loader):
+        return iter(torch.utils.data.DataLoader(DATA, BATCH))
+
+    # Only the messages matter here, so don't start any threads. test_torch_calls.py tests real thread workers.
+    monkeypatch.setattr(torch.utils.data.dataloader, "_MultiProcessingDataLoaderIter", in_main_process)
     advice = "remove the multiprocessing_context argument", "also remove any code that skips batches"
     loader = DataLoader(DATA, BATCH, num_workers=1, multiprocessing_context=Threads())
     with warns_once("cannot save or restore its position"):
-        iter(loader)
+        batches = iter(loader)
+    next(batches)
     with warns_once("does not record a position", *advice):
-        loader.state_dict()
+        mid_epoch = loader.state_dict()
+    with assert_refuses("has no position", "Resume from a checkpoint saved between epochs"):
+        loader.load_state_dict(mid_epoch)
+    take(batches)
+    with does_not_warn():
+        loader.load_state_dict(loader.state_dict())
+        assert len(take(loader)) == len(loader)
     monkeypatch.undo()
 
     first = DataLoader(DATA, BATCH, num_workers=1)
@@ -602,9 +631,9 @@ def test_advice_for_thread_based_workers(monkeypatch):
         second.load_state_dict(state)
         assert take(second) == take(batches)
 
-    monkeypatch.setattr(torch.utils.data.dataloader, "_MultiProcessingDataLoaderIter", lambda loader: iter(()))
+    monkeypatch.setattr(torch.utils.data.dataloader, "_MultiProcessingDataLoaderIter", in_main_process)
     loader.load_state_dict(state)
-    with warns_once("state is ignored", *advice):
+    with assert_refuses("state is ignored", *advice):
         iter(loader)
 
 
@@ -632,37 +661,6 @@ def test_advice_for_torchdata_state_without_shuffle_order():
         loader.sampler.generator.set_state(generator_state)
         got = take(loader)
     assert got == take(first)
-
-
-def test_advice_for_stateful_map_style_dataset():
-    class Renamed:
-        reads = 0
-
-        def __len__(self):
-            return ROWS
-
-        def __getitem__(self, row):
-            self.reads += 1
-            return 100 * self.reads + row
-
-        def save(self):
-            return {"reads": self.reads}
-
-        def load_state_dict(self, state):
-            self.reads = state["reads"]
-
-    class Original(Renamed):
-        state_dict = Renamed.save
-
-    with warns_once("Save and load that state yourself", "rename the Dataset's state_dict"):
-        StatefulDataLoader(Original(), BATCH)
-    with does_not_warn():
-        first, second = (StatefulDataLoader(Renamed(), BATCH) for _ in range(2))
-        batches = iter(first)
-        next(batches)
-        second.load_state_dict(first.state_dict())
-        second.dataset.load_state_dict(first.dataset.save())
-        assert take(second) == take(batches)
 
 
 # Correct programs must not trigger a warning.

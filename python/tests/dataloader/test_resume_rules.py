@@ -266,8 +266,10 @@ def test_mid_epoch_checkpoint_resumes_exactly(kind, rules):
 
 @pytest.mark.parametrize("checkpoint", ["last batch", "ended"])
 @pytest.mark.parametrize("name", SCENARIOS)
-def test_epoch_end_checkpoint_follows_expected_rule(name, checkpoint, rules):
+def test_epoch_end_checkpoint_follows_expected_rule(name, checkpoint, rules, monkeypatch):
     scenario = SCENARIOS[name]
+    if scenario.repeats_from:  # by default, this resume raises an error
+        monkeypatch.setenv("SHARDFEED_STRICT_RESUME", "accept")
     ranks = scenario.rank + 1
     with as_rank(0, ranks):
         state, sampler_state = run_uninterrupted(scenario, 0)[1][checkpoint]

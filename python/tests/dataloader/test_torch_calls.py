@@ -161,6 +161,9 @@ def test_thread_workers_fall_back_to_pytorch_iterator(monkeypatch):
     other = DataLoader(range(6), 2)
     next(iter(other))
     loader.load_state_dict(other.state_dict())
+    with pytest.raises(ValueError, match="state is ignored"):
+        iter(loader)
+    monkeypatch.setenv("SHARDFEED_STRICT_RESUME", "accept")
     with warns_once("state is ignored"):
         assert len(to_lists(loader)) == 3
 

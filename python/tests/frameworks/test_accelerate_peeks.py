@@ -5,7 +5,7 @@ from itertools import islice, product
 import pytest
 
 import shardfeed
-from warned import does_not_warn, warns_once
+from warned import does_not_warn
 
 torch = pytest.importorskip("torch")
 accelerate = pytest.importorskip("accelerate")
@@ -29,18 +29,23 @@ def make_loader(request):
 
 @pytest.mark.parametrize(
     "saved_after, taken, is_peek",
-    [(1, 1, True), (BATCHES - 2, 1, True), (1, 2, False), (BATCHES - 2, 2, False), (BATCHES - 1, 1, False)],
+    [(1, 1, True), (BATCHES - 2, 1, True), (1, 2, False), (BATCHES - 2, 2, False), (BATCHES - 1, 1, True)],
 )
-def test_warns_only_if_a_peek_used_the_loaded_state(make_loader, saved_after, taken, is_peek):
-    first = make_loader()
-    for _ in islice(first, saved_after):
-        state = first.state_dict()
+def test_loaded_state_is_kept_only_after_a_peek(make_loader, saved_after, taken, is_peek):
+    first, batches = make_loader(), []
+    for batch in first:
+        batches.append(batch.tolist())
+        if len(batches) == saved_after:
+            state = first.state_dict()
     loader = make_loader()
     loader.load_state_dict(state)
     list(islice(loader, taken))
-    advice = ("used up the loaded state", f"resuming at batch {saved_after},")
-    with warns_once(*advice) if is_peek else does_not_warn():
-        list(loader)
+    with does_not_warn():
+        got = [batch.tolist() for batch in loader]
+    if is_peek:
+        assert got == batches[saved_after:]
+    else:
+        assert len(got) == BATCHES
 
 
 @pytest.mark.parametrize("peek_after, back", [*product([2, 3, BATCHES - 1], [0, 1]), (BATCHES, 1)])

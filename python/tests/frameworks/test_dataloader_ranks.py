@@ -247,12 +247,12 @@ def test_epoch_set_before_load_state_dict_is_kept():
 
 @pytest.mark.parametrize("index", [3, 6, 7])
 @pytest.mark.filterwarnings("ignore:.*the state_dict of Unstorable")
-def test_unserializable_sampler_state_warns_or_raises(index):
+def test_unserializable_sampler_state_raises(index):
     with pytest.warns(UserWarning, match="the state_dict of Unstorable cannot be saved"):
         _, states = train(Unstorable())
     with pytest.raises(ValueError, match="built-in types"):
         train(Unstorable(), 0, False, *states[4])
-    with pytest.warns(UserWarning, match="may repeat earlier"):
+    with pytest.raises(ValueError, match="may repeat earlier"):
         train(Unstorable(), 0, False, *states[index])
 
 
@@ -262,7 +262,7 @@ def test_sampler_state_from_another_rank_is_not_loaded():
     with as_rank(1, 2), mock.patch.object(StatefulSampler, "load_state_dict") as load:
         with pytest.raises(ValueError, match="a separate state for each rank"):
             train(SamplerWithSetEpoch(rank=1), 0, False, *states[4])
-        with pytest.warns(UserWarning, match="may repeat earlier"):
+        with pytest.raises(ValueError, match="may repeat earlier"):
             train(SamplerWithSetEpoch(rank=1), 0, False, *states[7])
         assert train(SamplerWithSetEpoch(rank=1), 0, True, *states[4])[0] == train(SamplerWithSetEpoch(rank=1))[0][4:]
     load.assert_not_called()
@@ -319,9 +319,9 @@ def test_rank_mismatch_is_detected_without_process_group():
         run_rank(1, 2, state, kind=RankSavingSampler, in_group=False)
 
 
-def test_warns_if_epoch_counter_restarts_after_resume():
+def test_raises_if_epoch_counter_restarts_after_resume():
     _, states = train(SamplerWithSetEpoch(), sets_epoch=True)
-    with pytest.warns(UserWarning, match="save the epoch number with the checkpoint"):
+    with pytest.raises(ValueError, match="save the epoch number with the checkpoint"):
         train(SamplerWithSetEpoch(), 0, True, 0, states[6][1])
 
 

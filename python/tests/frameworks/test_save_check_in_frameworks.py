@@ -46,11 +46,11 @@ def test_end_epoch_under_accelerate(accelerator):
         assert len(list(loader)) == 6
 
 
-def test_itertools_cycle_over_resumed_loader_warns(accelerator):
+def test_itertools_cycle_over_resumed_loader_raises(accelerator):
     loader = accelerator.prepare(make_shuffled_loader())
     list(islice(loader, 3))
     loader.load_state_dict(loader.state_dict())
-    with warns_once("itertools.cycle"):
+    with pytest.raises(ValueError, match="itertools.cycle"):
         next(cycle(loader))
 
 
@@ -82,13 +82,13 @@ def test_ranks_with_identical_batches_are_reported(launch, tmp_path):
     launch(tmp_path, "on_identical_ranks.py", "torch", ranks=1)
 
 
-def test_fabric_rejects_batches_method_and_warns_on_cycle():
+def test_fabric_rejects_batches_method_and_cycle():
     loader = pytest.importorskip("lightning").Fabric(accelerator="cpu").setup_dataloaders(make_shuffled_loader())
     with pytest.raises(ValueError, match="has prepared this DataLoader"):
         loader.batches(seed=0)
     list(islice(loader, 3))
     loader.load_state_dict(loader.state_dict())
-    with warns_once("itertools.cycle"):
+    with pytest.raises(ValueError, match="itertools.cycle"):
         next(cycle(loader))
 
 

@@ -237,14 +237,14 @@ def test_live_iterator_at_last_batch_warns_with_sampler_subclass():
         list(kept)
 
 
-def test_peek_after_load_warns_even_if_state_is_saved():
+def test_state_saved_after_peek_at_loaded_state_warns():
     loader = shuffled_loader(DataLoader)
     take(loader, 2)
     other = load_state(shuffled_loader(DataLoader), loader.state_dict())
     take(other, 1)
-    other.state_dict()
-    with warns_once("restarts from the beginning"):
-        iter(other)
+    other.state_dict()  # counts the peeked batch, which the loop below receives again
+    with warns_once("left unfinished"):
+        assert len(list(other)) == 4
 
 
 @both_loaders
@@ -277,9 +277,20 @@ def test_state_at_last_batch_resumes_with_empty_iteration():
 
 
 @both_loaders
-def test_itertools_cycle_over_resumed_loader_warns(cls, monkeypatch):
+def test_itertools_cycle_over_rest_of_epoch_raises(cls):
     loader = shuffled_loader(cls)
-    take(itertools.cycle(loader), 4)
+    batches = itertools.chain.from_iterable(itertools.repeat(loader))
+    take(batches, 4)
+    other = load_state(shuffled_loader(cls), loader.state_dict())
+    with pytest.raises(ValueError, match=r"Replace it with itertools.chain.from_iterable\(itertools.repeat"):
+        take(itertools.cycle(other), 9)
+    assert take(itertools.chain.from_iterable(itertools.repeat(other)), 9) == take(batches, 9)
+
+
+@both_loaders
+def test_itertools_cycle_over_whole_epoch_warns(cls, monkeypatch):
+    loader = shuffled_loader(cls)
+    list(loader)
     other = load_state(shuffled_loader(cls), loader.state_dict())
     with warns_once("itertools.cycle", "batches("):
         take(itertools.cycle(other), 9)
@@ -392,7 +403,7 @@ def test_itertools_cycle_is_detected_through_wrappers(cls, wrap):
     loader = shuffled_loader(cls)
     take(loader, 2)
     state = loader.state_dict()
-    with warns_once("itertools.cycle"):
+    with pytest.raises(ValueError, match="itertools.cycle"):
         next(itertools.cycle(wrap(load_state(shuffled_loader(cls), state))))
     with does_not_warn():
         next(zip(itertools.cycle(wrap(range(3))), wrap(load_state(shuffled_loader(cls), state))))

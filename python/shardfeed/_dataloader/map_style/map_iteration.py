@@ -172,7 +172,7 @@ class MapIteration:
             task = self._create_task(indices)
             if task.number == 0:  # the first batch also serves to detect epochs that repeat the same order
                 self._position.history.note_first_batch()
-                self._position.repeated_epochs.add(record, task.checksum)
+                self._position.repeated_epochs.add(record, task.checksum, self._samplers)
             if task.number >= record.progress.given:  # earlier batches count as delivered, so they are skipped
                 return task
         return None

@@ -71,16 +71,19 @@ class ResumedMapIteration(ReplayedMapIteration):
             mismatch = self._seek(saved, old_share, use_saved_rngs, program_state)
             is_over = self._is_epoch_finished(saved, mismatch, is_resharded=old_share is not None)
             can_continue = may_be_empty or not is_over
-            # Continue the saved iteration, unless the program has set a later epoch. check_epoch_is_later reports
-            # whether it has, and raises ValueError if it has set an earlier one.
-            if can_continue and not resume_checks.check_epoch_is_later(saved, program_state.epoch):
-                if mismatch:  # a mismatch is an error only if the saved iteration continues
-                    raise ValueError(mismatch)
-                return True
-            # The next epoch starts. A mismatch still deserves a warning if that epoch depends on the saved one.
+            if can_continue:
+                resume_checks.check_epoch_is_not_earlier(saved, program_state.epoch)
+                if not resume_checks.is_later_epoch(saved, program_state.epoch):
+                    if mismatch:  # a mismatch is an error only if the saved iteration continues
+                        raise ValueError(mismatch)
+                    return True
+                # Without a length, the sampler may be infinite, and the program decides where its epochs end.
+                is_known = not is_over and saved.length is not None
+                resume_checks.check_skipped_rest(saved, program_state.epoch, is_known)
+            # The next epoch starts. A mismatch still matters if that epoch depends on the saved one.
             depends_on_history = samplers.epoch_sampler is None or saved.has_sampler_states
             if mismatch and is_over and depends_on_history:
-                resume_warnings.warn_sampler_mismatch(saved, self.record)
+                resume_warnings.report_sampler_mismatch(saved, self.record, samplers)
         except BaseException:
             samplers.restore(program_state)
             raise
@@ -166,9 +169,9 @@ class ResumedMapIteration(ReplayedMapIteration):
 
         is_other_ranks_finished_epoch = saved.over and not record.has_same_rank(saved)
         leave_to_caller = bool(mismatch) and not is_other_ranks_finished_epoch  # self.resume() may raise or warn
-        # In the other cases, warn here if the saved states were not reached.
+        # In the other cases, report here if the saved states were not reached.
         if not leave_to_caller and sampler_states.differ_from_saved(samplers, saved):
-            resume_warnings.warn_sampler_state_lost(saved, record)
+            resume_warnings.report_sampler_state_lost(saved, record, samplers)
         return mismatch
 
     def _replay_resharded(self, saved: Record, share: Share, use_saved_rngs: bool) -> str:
@@ -249,14 +252,14 @@ class ResumedMapIteration(ReplayedMapIteration):
         return earlier_mismatch or resume_checks.sampler_mismatch(saved, self.record, with_other_generators=False)
 
     def _check_later_epochs(self, saved: Record, first_batch_matches: bool) -> None:
-        """Warn if a sampler without set_epoch may repeat earlier epochs, or disable that warning if it cannot.
+        """Report if a sampler without set_epoch may repeat earlier epochs, or disable that check if it cannot.
 
         Such a sampler's epochs differ only through its state, which was restored correctly if `first_batch_matches`.
         """
         if first_batch_matches:  # the states restore the order
             self._position.repeated_epochs.allow_repeats()
         elif saved.over:
-            resume_warnings.warn_sampler_mismatch(saved, self.record)
+            resume_warnings.report_sampler_mismatch(saved, self.record, self._samplers)
 
     def _undelivered_batches(self, saved: Record) -> list[int]:
         """Return the batch numbers that had been prefetched but not yet consumed when the checkpoint was saved."""

@@ -109,6 +109,22 @@ class SamplerStates(NamedTuple):
         return self.now
 
 
+class DataPart(NamedTuple):
+    """Identifies a Subset, a shardfeed.Dataset or a list of paths in a Dataset. See data_parts.py."""
+
+    length: int
+    checksum: int = 0  # of the indices, or of the base names in their order
+    unordered_checksum: int = 0  # of the base names in any order
+    files: str = ""  # the fingerprint of a shardfeed.Dataset
+
+
+class NoPosition(NamedTuple):
+    """Takes the place of a Record in a state that describes no iteration. If it would be empty, None is stored."""
+
+    unsaved: str = ""  # why resuming from this state would be wrong, and what to do
+    dataset_state: str | None = None  # the Dataset's serialized state_dict
+
+
 @dataclass
 class Record:
     """The progress of one iteration over a DataLoader, with everything needed to resume and verify it.
@@ -133,10 +149,18 @@ class Record:
     left: bool = False  # whether the training loop broke out of the iteration early
     # The epoch that Accelerate or Fabric passed to set_epoch, if the sampler has no `epoch` attribute.
     framework_epoch: int | None = None
+    was_open: bool = False  # whether the program still had the iterator when it saved, as it does inside the loop
+    follows_peek: bool = False  # whether the program peeked at a batch between an earlier epoch and this one
+    unsaved: str = ""  # why resuming from this record would be wrong, and what to do
+    # If the reason is a sampler's state_dict, its checksum. That shows whether the program has restored it by itself.
+    unsaved_checksum: int | None = None
 
     # The following fields are for a map-style Dataset.
     length: int | None = None  # batches per epoch; computed only when saving, since len(sampler) may be slow
     data: int | None = None  # a checksum of the Dataset, also computed only when saving
+    data_parts: dict[str, DataPart] | None = None  # what identifies the data, also computed only when saving
+    data_varies: bool = False  # whether the program has changed those parts during the run
+    dataset_state: str | None = None  # the Dataset's serialized state_dict, which only a StatefulDataLoader saves
     first: Snapshot | None = None  # taken before the first next() on the sampler's iterator
     # Epochs that were set on the sampler during the iteration, keyed by the number of the next batch.
     epochs: dict[int, int] = field(default_factory=dict)
@@ -208,20 +232,34 @@ class Record:
         return self.ended or self.given == self.length
 
 
-_CLASSES = Bookmark, Mark, PastIteration, Progress, Record, SamplerStates, SeedHistory, SeedKey, Share, Snapshot, States
+_CLASSES = (
+    Bookmark,
+    DataPart,
+    Mark,
+    NoPosition,
+    PastIteration,
+    Progress,
+    Record,
+    SamplerStates,
+    SeedHistory,
+    SeedKey,
+    Share,
+    Snapshot,
+    States,
+)
 
 
-def to_state(record: Record | None) -> dict[str, Any]:
+def to_state(record: Record | NoPosition | None) -> dict[str, Any]:
     """Encode a record as a state_dict.
 
     The record is a single value, because torch.distributed.checkpoint may take each key from a different rank.
     """
-    text = typed_json.dumps(record, _CLASSES)
+    text = typed_json.dumps(None if record == NoPosition() else record, _CLASSES)
     return {"version": _VERSION, "position": base64.b64encode(zlib.compress(text.encode(), 1)).decode()}
 
 
-def from_state(state: Mapping[str, Any], rank: int = 0) -> Record | None:
-    """Decode a rank's record from a state_dict. Return None if the state was saved before the first iteration."""
+def from_state(state: Mapping[str, Any], rank: int = 0) -> Record | NoPosition:
+    """Decode a rank's record from a state_dict."""
     if not isinstance(state, Mapping):
         raise TypeError(f"Expected a dict returned by state_dict(), but got {type(state).__name__}.")
     if "version" not in state or "position" not in state:
@@ -235,9 +273,11 @@ def from_state(state: Mapping[str, Any], rank: int = 0) -> Record | None:
         )
     try:
         compressed = base64.b64decode(_record_for_rank(state["position"], rank))
-        record: Record | None = typed_json.loads(zlib.decompress(compressed).decode(), _CLASSES)
+        record: Record | NoPosition | None = typed_json.loads(zlib.decompress(compressed).decode(), _CLASSES)
+        if record is None or isinstance(record, NoPosition):
+            return record or NoPosition()
         is_complete = isinstance(record, Record) and isinstance(record.now, Snapshot)
-        if record is not None and not is_complete:
+        if not is_complete:
             raise ValueError("the 'position' entry of the state_dict is incomplete or has the wrong type")
     except (ValueError, TypeError, KeyError, zlib.error) as error:
         raise ValueError(f"The saved state is corrupt ({error}). Load an earlier checkpoint.") from None
@@ -262,7 +302,7 @@ def comparable_batch_count(state: Mapping[str, Any]) -> int | None:
     Return None if the number may legitimately differ between ranks.
     """
     record = from_state(state)
-    if record is None:
+    if isinstance(record, NoPosition):
         return 0
     if record.iterable or record.over:  # the ranks' data may end at different batches
         return None

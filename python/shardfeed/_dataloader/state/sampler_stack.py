@@ -70,6 +70,11 @@ class SamplerStack:
             loader.dataset,
         )
 
+    @property
+    def is_iterable(self) -> bool:
+        """Whether the loader reads an IterableDataset, which takes the place of the sampler."""
+        return isinstance(self.dataset, IterableDataset)
+
     def epoch(self) -> int | None:
         """Return the sampler's current epoch, or None if no sampler has both set_epoch and an `epoch` attribute."""
         return int(self.epoch_sampler.epoch) if self._has_epoch_attribute else None

@@ -26,6 +26,8 @@ Record.now is separate: it has the sampler's epoch and the random number generat
 
 from __future__ import annotations
 
+import pickle
+from contextlib import suppress
 from typing import Any
 from zlib import crc32
 
@@ -82,6 +84,13 @@ def save_latest_states(samplers: SamplerStack, record: Record) -> str:
     latest = [serializer.save() if serializer.is_usable else None for serializer in serializers]
     record.sampler_states = record.sampler_states._replace(now=checksum(latest), latest=latest)
     return next((serializer.problem for serializer in serializers if serializer.problem), "")
+
+
+def pickled_checksum(samplers: SamplerStack) -> int | None:
+    """Return a checksum of state_dicts that typed_json cannot store, or None if pickle cannot store them either."""
+    with suppress(Exception):
+        return crc32(pickle.dumps([sampler.state_dict() for sampler in stateful_samplers(samplers)], protocol=4))
+    return None
 
 
 def checksum_at_saved_epoch(samplers: SamplerStack, saved: Record) -> int | None:

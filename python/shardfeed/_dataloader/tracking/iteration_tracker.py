@@ -9,6 +9,7 @@ next(iter(loader)), inside a running loop: once the peek's iterator is gone, tha
 
 from __future__ import annotations
 
+import sys
 import weakref
 from collections.abc import Callable
 from typing import NamedTuple
@@ -38,7 +39,7 @@ class IterationTracker:
         self._expects_prefetching = False  # whether the next iteration to begin is Accelerate's
         self._rewind_log = RewindLog()
         self._previous: _PreviousIteration | None = None  # becomes current again if the newest iteration is only a peek
-        self._resumed: tuple[Record, int] | None = None  # a record that resumed mid-epoch, and its `given` at that time
+        self._has_had_loop = False  # whether an iteration before the current one was more than a peek
 
     @property
     def calls_ahead(self) -> int:
@@ -63,6 +64,9 @@ class IterationTracker:
             # so count the batches first. Afterwards, the log has one call for each of them.
             prefetched = self.current.given - self._batches_received()
             self._previous = _PreviousIteration(self.iterator, self.current, prefetched)
+            was_peek = self.was_peek(next_iterator=iterator)
+            record.follows_peek = was_peek and self._has_had_loop
+            self._has_had_loop |= not was_peek
         self._rewind_log.begin_iteration(record)
         self.current = record
         self.iterator = weakref.ref(iterator)
@@ -76,7 +80,7 @@ class IterationTracker:
         `progress` is that position, and `at_end` is True if the call raised StopIteration.
         """
         if record is not self.current:  # the program alternates between several iterators
-            if self.current is not None and self._was_peek():
+            if self.current is not None and self.was_peek():
                 self._rewind_log.drop_trailing_calls(self.current)  # so that `back` cannot rewind into the peek
             self.current = record
             self.iterator = weakref.ref(iterator)
@@ -92,14 +96,6 @@ class IterationTracker:
     def set_calls_ahead(self, calls: int) -> None:
         """Record that a framework's prefetching is `calls` next() calls ahead of the training loop."""
         self._calls_received = self.calls - calls
-
-    def note_resume(self, record: Record) -> None:
-        """Record that the iteration was resumed from a mid-epoch checkpoint."""
-        self._resumed = record, record.given
-
-    def mark_intentional_end(self) -> None:
-        """Record that the program ended the epoch on purpose, which disables the warning about a lost checkpoint."""
-        self._resumed = None
 
     def clear(self) -> None:
         """Reset the current iteration and the log of next() calls."""
@@ -120,7 +116,7 @@ class IterationTracker:
     def forget_peek(self) -> None:
         """Go back to tracking the previous iterator if the newest only peeked at a batch with next(iter(loader))."""
         outer = self._previous
-        if outer is None or self.current is None or not self._was_peek():
+        if outer is None or self.current is None or not self.was_peek():
             return
         # A live iterator alone doesn't prove a running loop: `it = iter(loader); next(it)` leaves one behind too.
         outer_took_several_steps = is_several_steps(outer.record.given - outer.prefetched, outer.prefetched)
@@ -130,19 +126,17 @@ class IterationTracker:
             self._calls_received = self.calls - outer.prefetched if outer.prefetched else None
             self._previous = None
 
-    def lost_resume_position(self, next_iterator: object) -> int | None:
-        """Return the batch number at which training should have resumed if that position was lost, or else None.
+    def is_open(self, loader: object) -> bool:
+        """Report whether the program can still continue the current iteration over `loader`."""
+        return is_held_by_program(self.iterator, loader)
 
-        The position is lost if the program peeks at a batch with next(iter(loader)) after load_state_dict, because only
-        the first iterator resumes.
-        """
-        if self._resumed is None:
-            return None
-        record, resumed_at = self._resumed
-        is_lost = record is self.current and self._was_peek(resumed_at, next_iterator)
-        return resumed_at if is_lost else None
+    def has_taken_one_step(self, began_at: int) -> bool:
+        """Report whether the current iteration, begun at batch `began_at`, has delivered one step and not ended."""
+        if self._rewind_log.is_at_end and not self.calls_ahead:
+            return False
+        return not is_several_steps(self._batches_received() - began_at, self.calls_ahead)
 
-    def _was_peek(self, began_at: int = 0, next_iterator: object = None) -> bool:
+    def was_peek(self, began_at: int = 0, next_iterator: object = None) -> bool:
         """Report whether the current iteration, begun at batch `began_at`, was a discarded next(iter(loader)) peek.
 
         An iteration is dropped if its iterator is gone, or if persistent workers reuse it as `next_iterator`.
@@ -158,3 +152,13 @@ class IterationTracker:
         """Return how many batches the training loop has received this epoch, excluding prefetched ones."""
         _, progress = self.progress_at(back=0)
         return progress.given
+
+
+def is_held_by_program(reference: Callable[[], object], loader: object) -> bool:
+    """Report whether the program still has a weakly referenced iterator, as it does inside a for loop."""
+    iterator = reference()
+    if iterator is None or iterator is not getattr(loader, "_iterator", None):
+        return iterator is not None
+    # With persistent workers, the loader keeps the iterator alive. That accounts for one more reference.
+    unreferenced = object()
+    return sys.getrefcount(iterator) > sys.getrefcount(unreferenced) + 1

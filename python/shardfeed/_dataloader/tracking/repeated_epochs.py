@@ -1,6 +1,6 @@
-"""Warn if a resumed run repeats earlier epochs, because its sampler counts epochs in a way that we cannot restore.
+"""Stop a resumed run that repeats earlier epochs, because its sampler counts epochs in a way that we cannot restore.
 
-We keep a checksum of the first batch of each early epoch, and warn if that batch appears again after resuming.
+We keep a checksum of the first batch of each early epoch, and check whether that batch appears again after resuming.
 
 `saved` is the Record from the checkpoint. These of its fields are used here:
 
@@ -12,9 +12,9 @@ We keep a checksum of the first batch of each early epoch, and warn if that batc
 
 from __future__ import annotations
 
-from ..._base.warning import ResumeWarning, warn
 from ..state.record import Record
-from .resume_rules import EPOCH_ADVICE
+from ..state.sampler_stack import SamplerStack
+from .resume_rules import EPOCH_ADVICE, report
 
 # The number of first batches to remember. A sampler that loses its epoch counter restarts at the earliest of them.
 _MAX_FIRST_BATCHES = 8
@@ -27,7 +27,8 @@ class RepeatedEpochs:
 
     def __init__(self) -> None:
         self._first_batch_checksums: tuple[int, ...] = ()  # saved as Record.openings
-        self._must_not_repeat: tuple[int, ...] = ()  # first batch checksums that trigger the warning
+        self._must_not_repeat: tuple[int, ...] = ()  # first batch checksums that reveal a repeated epoch
+        self._is_repeat_wrong = False  # False if the sampler may simply have a fixed order
         self._iterations_since_load = 0
 
     def load(self, saved: Record, rank: int) -> None:
@@ -46,15 +47,16 @@ class RepeatedEpochs:
             is_suspect = counts_epochs_internally(saved)
         if is_suspect:
             self._must_not_repeat = self._first_batch_checksums
+            self._is_repeat_wrong = len(saved.openings) > 1 or bool(saved.unsaved)
 
-    def add(self, record: Record, first_batch_checksum: int) -> None:
-        """Remember the checksum of a new iteration's first batch, and warn if an epoch is being repeated."""
+    def add(self, record: Record, first_batch_checksum: int, samplers: SamplerStack) -> None:
+        """Remember the checksum of a new iteration's first batch, and report an epoch that is being repeated."""
         if first_batch_checksum in self._must_not_repeat and self._iterations_since_load < _CHECKED_ITERATIONS:
-            warn(
+            report(
                 "The resumed epochs may repeat earlier ones: the sampler returned the same first batch as in an "
                 "earlier epoch. To prevent this, save the epoch number with the checkpoint and continue from that "
                 f"epoch. The sampler must also support resuming. {EPOCH_ADVICE}",
-                ResumeWarning,
+                is_known=self._is_repeat_wrong and is_match_conclusive(samplers),
             )
             self._must_not_repeat = ()
         self._iterations_since_load += 1
@@ -62,8 +64,13 @@ class RepeatedEpochs:
         record.openings = self._first_batch_checksums
 
     def allow_repeats(self) -> None:
-        """Disable the repeated-epoch warning. A correctly restored sampler may start two epochs identically."""
+        """Disable the check. A correctly restored sampler may start two epochs identically."""
         self._must_not_repeat = ()
+
+
+def is_match_conclusive(samplers: SamplerStack) -> bool:
+    """Report whether equal first batches prove equal epochs. A single row can be the same by chance."""
+    return getattr(samplers.outer, "batch_size", None) != 1
 
 
 def counts_epochs_internally(saved: Record) -> bool:

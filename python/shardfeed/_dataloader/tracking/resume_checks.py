@@ -19,15 +19,17 @@ from __future__ import annotations
 
 from ..._base.devices import is_cuda_in_use
 from ..._base.hints import UserDataset
-from ..._base.warning import ResumeWarning, warn
+from ..._base.warning import ResumeWarning, refuse_resume, warn
+from ..state import data_parts
 from ..state.dataset_state import DatasetState
-from ..state.fingerprint import LOW_BITS, checksums_match
+from ..state.fingerprint import LOW_BITS, checksums_match, dataset_checksum
 from ..state.rank_sharding import Order
 from ..state.record import Mark, Record, Share
 from ..state.sampler_stack import SamplerStack
-from ..state.sampler_states import checksum
+from ..state.sampler_states import checksum, pickled_checksum
+from .loaded_state import AtLoad
 from .repeated_epochs import counts_epochs_internally
-from .resume_rules import OWN_STATE_ADVICE, SKIP_ADVICE
+from .resume_rules import OWN_STATE_ADVICE, SKIP_ADVICE, report
 
 _SAVE_PER_RANK = "Save and load a separate state for each rank, for example with AllRanks(loader)."
 _CUDA_ADVICE = (
@@ -59,6 +61,35 @@ def check_dataset_style(saved: Record, iterable: bool) -> None:
         )
 
 
+def check_complete(saved: Record, samplers: SamplerStack) -> None:
+    """Raise ValueError if the saving run knew that its state was incomplete, unless the program has made up for it."""
+    is_restored = saved.unsaved_checksum is not None and saved.unsaved_checksum == pickled_checksum(samplers)
+    if saved.unsaved and not is_restored:
+        refuse_resume(saved.unsaved)
+
+
+def check_data(saved: Record, record: Record, samplers: SamplerStack, at_load: AtLoad, starts_next_epoch: bool) -> None:
+    """Raise ValueError if a map-style Dataset has its saved length, but other files or another split.
+
+    A new epoch may have new files. It may also have a new split or file order, if the program evidently chooses those
+    for each epoch.
+    """
+    # Each rank may have its own files or Subset, and a different world size then divides them differently.
+    is_sharded = any(share is not None and share.ranks > 1 for share in (saved.share, record.share))
+    is_comparable = saved.rank == record.rank and (saved.world_size == record.world_size or is_sharded)
+    if not saved.data_parts or not is_comparable:
+        return
+    changes = list(data_parts.find_changes(saved.data_parts, samplers.dataset))
+    if not starts_next_epoch:
+        # A difference in the structure has its own error, once the sampler has been replayed.
+        if changes and checksums_match(saved.data, dataset_checksum(samplers.dataset)):
+            refuse_resume(changes[0].message)
+        return
+    changes = [change for change in changes if not change.may_be_new_data]
+    if changes and not saved.data_varies and not at_load.was_data_changed(samplers):
+        refuse_resume(changes[0].message)
+
+
 def _saved_epochs(saved: Record) -> list[int]:
     """Return the epoch numbers that the sampler had at iter(), at the first batch, and when `saved` was written."""
     return [each.epoch for each in (saved.start, saved.first, saved.now) if each is not None and each.epoch is not None]
@@ -72,28 +103,32 @@ def is_later_epoch(saved: Record, epoch: int | None) -> bool:
     return epoch > max(epochs)
 
 
-def check_epoch_is_later(saved: Record, epoch: int | None) -> bool:
-    """Report whether `epoch` is later than the checkpoint's epoch.
-
-    Warn if the rest of the checkpoint's epoch is skipped as a result. Raise ValueError if `epoch` is earlier.
-    """
+def check_epoch_is_not_earlier(saved: Record, epoch: int | None) -> None:
+    """Raise ValueError if `epoch` is earlier than that of the saved iteration, which has batches left."""
     epochs = _saved_epochs(saved)
-    if epoch is None or not epochs:
-        return False
-    if epoch < min(epochs):
+    if epoch is not None and epochs and epoch < min(epochs):
         raise ValueError(
             f"The state was saved in epoch {saved.epoch}, but set_epoch({epoch}) was called after loading it. Start "
             f"the training loop at epoch {saved.epoch}."
         )
-    if epoch > max(epochs) and not saved.over:
-        warn(
-            f"The state was saved after {saved.given} batches of epoch {saved.epoch}, but set_epoch({epoch}) was "
-            f"called after loading it, so the rest of epoch {saved.epoch} is skipped. To train on the remaining "
-            f"batches, start the training loop at epoch {saved.epoch}. {SKIP_ADVICE} If the saved run left the epoch "
-            "on purpose, as with break, save state_dict(end_epoch=True) instead.",
-            ResumeWarning,
-        )
-    return epoch > max(epochs)
+
+
+def check_skipped_rest(saved: Record, epoch: int | None, is_known: bool) -> None:
+    """Raise ValueError or warn, because the program has set a later `epoch` and so skips the rest of the saved one.
+
+    `is_known` means that the saved epoch is known to have batches left. Skipping them is still right if the saved
+    run had left its loop, so that causes only a warning.
+    """
+    if saved.over:
+        return
+    message = (
+        f"The state was saved after {saved.given} batches of epoch {saved.epoch}, but set_epoch({epoch}) was called "
+        f"after loading it, so the rest of epoch {saved.epoch} is skipped. To train on the remaining batches, start "
+        f"the training loop at epoch {saved.epoch}. {SKIP_ADVICE} If the saved run left the epoch on purpose, as with "
+        'break, add "_iterator_finished": True to this state before you load it, and save '
+        "state_dict(end_epoch=True) from now on."
+    )
+    report(message, is_known=is_known and saved.was_open)
 
 
 def _replay_matches(saved: Record, replayed: Record) -> bool:

@@ -11,6 +11,8 @@ from __future__ import annotations
 from enum import Enum
 from typing import NamedTuple
 
+from ..._base.warning import ResumeWarning, refuse_resume, warn
+
 EPOCH_ADVICE = (
     "Give the sampler a set_epoch method that stores self.epoch, derive the order from that attribute, and call "
     "set_epoch before each epoch. Alternatively, implement state_dict and load_state_dict using built-in types, and "
@@ -34,6 +36,14 @@ _UNKNOWN_STATE = (
     "next epochs may differ from an uninterrupted run. Create the sampler with the same seed in every run, and set "
     "its epoch after you call load_state_dict, not before."
 )
+
+
+def report(message: str, is_known: bool) -> None:
+    """Raise ValueError if a resume is known to be wrong, and otherwise warn that it may be."""
+    if is_known:
+        refuse_resume(message)
+    else:
+        warn(message, ResumeWarning)
 
 
 class Facts(NamedTuple):

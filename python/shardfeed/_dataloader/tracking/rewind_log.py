@@ -28,6 +28,11 @@ class RewindLog:
         self._calls: deque[tuple[Record, Progress]] = deque()  # oldest first
         self._at_end = False  # whether the last call raised StopIteration
 
+    @property
+    def is_at_end(self) -> bool:
+        """Whether the last call raised StopIteration."""
+        return self._at_end
+
     def begin_iteration(self, record: Record) -> None:
         """Prepare the log of next() calls for a new epoch, dropping a final call that raised StopIteration."""
         if self._at_end:

@@ -17,11 +17,11 @@ Facts, which select a rule in resume_rules.py.
 
 from __future__ import annotations
 
-from ..._base.warning import ResumeWarning, warn
 from ..state.record import Record, SamplerStates
 from ..state.sampler_stack import SamplerStack
 from ..state.sampler_states import Attributes, checksum, checksum_at_saved_epoch, serialize
-from .resume_rules import Action, Facts, rule_for
+from .repeated_epochs import counts_epochs_internally
+from .resume_rules import Action, Facts, report, rule_for
 
 
 class History:
@@ -88,9 +88,11 @@ class History:
 
     def needs_replay(self, saved: Record, record: Record, samplers: SamplerStack) -> bool:
         """Report whether resuming requires running the sampler through the checkpointed epoch again."""
-        rule = rule_for(self._collect_facts(saved, record, samplers))
+        facts = self._collect_facts(saved, record, samplers)
+        rule = rule_for(facts)
         if rule.warning:
-            warn(rule.warning.format(rank=saved.rank, world_size=saved.world_size), ResumeWarning)
+            restarts_count = facts.is_fresh and facts.changed_in_run and counts_epochs_internally(saved)
+            report(rule.warning.format(rank=saved.rank, world_size=saved.world_size), is_known=restarts_count)
         if rule.action is Action.REPLAY_IF_SUSPENDED:  # let an unfinished iterator run the code after its last yield
             is_iterator_suspended = not saved.ended
             return is_iterator_suspended

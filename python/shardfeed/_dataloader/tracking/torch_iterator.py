@@ -19,11 +19,11 @@ from torch.utils.data import dataloader
 from torch.utils.data._utils import fetch, worker
 
 from ..._base.hints import Index
-from ..._base.warning import ResumeWarning, warn
 from ..._batches.transfer import Transfer, new_transfer
 from ..._frameworks.wrapping import is_shardfeed_instance
 from ..state.sampler_stack import TorchLoader
 from .position import Position
+from .resume_rules import report
 
 TorchIterator = dataloader._BaseDataLoaderIter
 
@@ -72,11 +72,12 @@ def torch_iterator_if_needed(loader: TorchLoader, position: Position) -> TorchIt
         f"To resume from the loader's state, {fix}. In that case, also remove any code that skips batches after a "
         "resume."
     )
-    if position.has_loaded_state():
-        warn(
+    if position.pending is not None:
+        is_over = position.pending.left if position.loaded is None else position.loaded.over
+        report(
             "The loaded state is ignored, because this DataLoader uses PyTorch's iterator. The epoch starts at its "
             f"first batch. {advice}",
-            ResumeWarning,
+            is_known=position.pending.given > 0 and not is_over,
         )
         position.discard_loaded_state()
     position.tracking_advice = advice
@@ -87,7 +88,10 @@ def torch_iterator_if_needed(loader: TorchLoader, position: Position) -> TorchIt
         iterator = dataloader._SingleProcessDataLoaderIter(loader)
     else:
         iterator = dataloader._MultiProcessingDataLoaderIter(loader)
-    return iterator if transfer is None else cast(TorchIterator, _DeviceIterator(iterator, transfer))
+    if transfer is not None:
+        iterator = cast(TorchIterator, _DeviceIterator(iterator, transfer))
+    position.untracked_iterator = weakref.ref(iterator)
+    return iterator
 
 
 class _DeviceIterator:
