@@ -75,7 +75,8 @@ batches. The workers are two batches ahead, so `given` is 2 and `drawn` is 4. Th
 0 and 1, and submits 2 and 3. Batch 4 comes from the same sampler iterator, as in an uninterrupted run.
 
 resume_checks.py then compares the indices, the epoch length and the Dataset's structure with the saved run. A mismatch
-raises ValueError. map_resume.py handles several special cases:
+raises ValueError, and so do other files (data_parts.py). resume_warnings.py checks the epochs that follow, and
+first_iterator.py recognizes a peek that has consumed the state. map_resume.py handles several special cases:
 
   - If the samplers have a state_dict, a failed replay is retried with their saved states (sampler_states.py). If the
     training loop had modified the samplers, their latest states are loaded afterwards (sampler_trial.py).

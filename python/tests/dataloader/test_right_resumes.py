@@ -367,6 +367,17 @@ def test_newly_signed_urls_resume():
     assert rows(loaded(make("x/y"), save_inside_loop(make("z"), 2))) == rows(make("z"))[8:]
 
 
+def test_dataset_that_replaces_paths_with_cached_rows_resumes():
+    class Caching(Files):
+        def __getitem__(self, index):
+            row = super().__getitem__(index)
+            if 0 < index < 15:
+                self.samples[index] = row
+            return row
+
+    assert rows(loaded(shuffled(Caching()), save_inside_loop(shuffled(Caching()), 2))) == rows(shuffled(Files()))[8:]
+
+
 def test_next_epoch_may_have_new_files_unless_they_are_split():
     state = save_after_epoch(shuffled(Files()))
     assert sorted(rows(loaded(shuffled(Files(numbers=range(16, 32))), state))) == list(range(16, 32))
@@ -421,3 +432,16 @@ def test_files_of_a_shardfeed_dataset_are_compared(wrap, tmp_path):
     with pytest.raises(ValueError, match="Resume with the same files"):
         iter(loaded(make("rewritten"), state))
     assert rows(loaded(make("copy"), state)) == rows(make("saved"))[8:]
+
+
+@pytest.mark.parametrize("steps", [2, 4], ids=["mid-epoch", "between epochs"])
+def test_split_of_a_shardfeed_dataset_is_compared(steps, tmp_path):
+    def make(seed):
+        part = shardfeed.Dataset(tmp_path / "rows.npz").split(0.5, seed=seed)[0]
+        return shuffled(part, collate_fn=lambda samples: torch.tensor([int(each["id"]) for each in samples]))
+
+    numpy.savez(tmp_path / "rows.npz", id=numpy.arange(32))
+    original, state = make(1), save_inside_loop(make(1), steps)
+    with pytest.raises(ValueError, match="selects other rows"):
+        iter(loaded(make(2), state))
+    assert rows(loaded(make(1), state)) == (rows(original) + rows(original))[4 * steps :][: 4 * steps]

@@ -4,7 +4,7 @@ Rows cannot identify it, because augmentation changes them, and neither can tens
 labels. These parts of a Dataset, and of the Datasets nested in it, can:
 
   - the indices of a Subset,
-  - the fingerprint of a shardfeed.Dataset,
+  - the fingerprint of a shardfeed.Dataset's files, and its selection of rows,
   - a list of paths. Only the base names count, so the files may be moved or copied.
 
 Saved states contain these checksums, so they must not change.
@@ -34,6 +34,7 @@ _MAX_DEPTH = 6  # levels of nested Datasets to visit
 _MAX_MEMBERS = 16  # the Datasets to visit in a list, such as that of a ConcatDataset
 _MAX_PARTS = 64  # limits the size of a state
 _PATH = re.compile(r"[^\n]*(\.[A-Za-z]\w{0,7}(\?\S*)?|/[^\s/]+)")  # ends in an extension, or has a directory
+_SELECTION = re.compile(r"a selection of [^;]*\(([0-9a-f]{16})\)")  # its hash, in a shardfeed.Dataset's order
 
 
 class Change(NamedTuple):
@@ -88,20 +89,20 @@ def find_changes(saved: Mapping[str, DataPart], dataset: UserDataset) -> Iterato
 
 def _compare(old: DataPart, found: _Found) -> Iterator[Change]:
     changed = "The Dataset has changed since the state was saved:"
-    may_be_new_data = not found.is_in_subset  # otherwise the same indices now select other rows
-    if isinstance(found.value, Dataset):
-        if difference := old.files and found.value._fingerprint_mismatch(old.files):
-            advice = "Resume with the same files and options."
-            yield Change(f"{changed} {difference} (in {found.where}). {advice}", may_be_new_data)
-        return
     new = _describe(found)
-    if new.checksum == old.checksum:
+    is_dataset = isinstance(found.value, Dataset)
+    has_selection = is_dataset and 0 not in (old.checksum, new.checksum)
+    may_be_new_data = not found.is_in_subset and not has_selection  # otherwise the selection now has other rows
+    difference = found.value._fingerprint_mismatch(old.files) if is_dataset and old.files else ""
+    if difference:
+        yield Change(f"{changed} {difference} (in {found.where}). Resume with the same files.", may_be_new_data)
+    elif new.checksum == old.checksum or new.length != old.length:
         return
-    if isinstance(found.value, Subset):
+    elif is_dataset or isinstance(found.value, Subset):
         yield Change(
-            f"{changed} {found.where} are different, so held-out rows may be trained on. Use the same split as in the "
-            "saved run, for example by passing a seeded generator to random_split.",
-            may_be_new_data=False,
+            f"{changed} {found.where} selects other rows, so held-out rows may be trained on. Use the same split as in "
+            "the saved run, for example by passing a seeded generator to random_split.",
+            may_be_new_data,
         )
     elif new.unordered_checksum == old.unordered_checksum:
         yield Change(
@@ -116,10 +117,13 @@ def _compare(old: DataPart, found: _Found) -> Iterator[Change]:
 def _describe(found: _Found) -> DataPart:
     length = dataset_length(found.value)
     if isinstance(found.value, Dataset):
-        return DataPart(length, files=found.value._fingerprint())
+        selections = "".join(_SELECTION.findall(found.value._table["order"]))
+        return DataPart(length, crc32(selections.encode()), files=found.value._fingerprint())  # 0 without a selection
     if isinstance(found.value, Subset):
         return DataPart(length, full_fingerprint(found.value.indices))
     names = numpy.fromiter(map(_base_name_checksum, found.value), "<u4")
+    if not names.all():  # some items are no paths, as in a Dataset that replaces each path with its cached image
+        return DataPart(length=-1)
     return DataPart(length, crc32(names.tobytes()), int(names.sum(dtype=numpy.uint64)))
 
 

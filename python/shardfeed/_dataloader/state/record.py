@@ -113,7 +113,7 @@ class DataPart(NamedTuple):
     """Identifies a Subset, a shardfeed.Dataset or a list of paths in a Dataset. See data_parts.py."""
 
     length: int
-    checksum: int = 0  # of the indices, or of the base names in their order
+    checksum: int = 0  # of the selected rows, or of the base names in their order
     unordered_checksum: int = 0  # of the base names in any order
     files: str = ""  # the fingerprint of a shardfeed.Dataset
 
