@@ -104,6 +104,7 @@ func (t *training) save(ctx context.Context) error {
 	}
 	t.latest.Notes = t.checkpointNotes()
 	c := t.latest
+	at.Order = t.tablePrefix + at.Order
 	c.State = state{at, t.group.Size(), t.Options}
 	if c.Tensors, err = t.ddp.Save(); err != nil {
 		return err

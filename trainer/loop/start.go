@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io/fs"
 
+	"github.com/shardfeed/shardfeed/internal/rows/fingerprint"
 	"github.com/shardfeed/shardfeed/sampler"
 	"github.com/shardfeed/shardfeed/trainer/checkpoint"
 )
@@ -50,11 +51,14 @@ func (s Start) TotalUpdates(order sampler.Distributed, epochs, accumulate int) i
 // FindStart returns the start of a run with this order: the newest checkpoint
 // in dir, or the beginning if there is none or dir is "".
 func FindStart(dir string, order sampler.Distributed) (Start, error) {
-	return findStart(dir, samplerResumer{order}, false)
+	return findStart(dir, samplerResumer{order: order}, false)
 }
 
 // samplerResumer implements Resumer using only a sampler, for datasets that are not pipelines.
-type samplerResumer struct{ order sampler.Distributed }
+type samplerResumer struct {
+	order sampler.Distributed
+	files fingerprint.Files // known only for a shards.Table
+}
 
 func (p samplerResumer) Sampler() sampler.Distributed { return p.order }
 
@@ -62,6 +66,14 @@ func (p samplerResumer) Resume(saved sampler.Cursor) (epoch, skip int, err error
 	if saved == (sampler.Cursor{}) {
 		return 0, 0, errors.New("the checkpoint has no dataset position to resume from; " +
 			"resume from a checkpoint saved by Run.Train, or load only the weights with trainer.Load")
+	}
+	savedFiles, _, err := fingerprint.Cut(saved.Order)
+	if err != nil {
+		return 0, 0, err
+	}
+	if mismatch := savedFiles.Source(0).Mismatch(p.files.Source(0)); mismatch != "" {
+		return 0, 0, fmt.Errorf("the files of Run.Data have changed since the checkpoint was saved (%s); "+
+			"restore the original files, or open the new ones as a pipeline with Config.AllowChanges", mismatch)
 	}
 	at, err := p.order.Resume(saved)
 	return at.Epoch, at.Step, err
@@ -84,7 +96,7 @@ func FindStartOf(dir string, data Resumer) (Start, error) {
 func (r *Run) findStart() (Start, error) {
 	data, ok := r.Data.(Resumer)
 	if _, isPipeline := r.Data.(pipeline); !ok || !isPipeline {
-		data = samplerResumer{r.Order}
+		data = samplerResumer{r.Order, r.tableFiles(r.Data)}
 	}
 	start, err := findStart(r.Checkpoint, data, r.DropLast)
 	r.Order = data.Sampler()

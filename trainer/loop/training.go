@@ -27,6 +27,7 @@ type training struct {
 	ddp            *trainer.DDP[*batch.Batch]
 	testBatches    pinned.Source
 	classConflicts []*classConflict
+	tablePrefix    string         // the fingerprint that precedes the order in checkpoints, if Run.Data is a shards.Table
 	closers        []func() error // functions that close the device feeders and unlock the checkpoint directory
 	stopSignal     stopSignal
 	metricHistory  metricHistory
@@ -73,12 +74,21 @@ func (t *training) begin(ctx context.Context) error {
 			"set Run.Resume to resume from it, or use a different directory", t.Checkpoint, start.Updates)
 	}
 	t.classConflicts = t.findClassConflicts()
+	if t.saveSettings.On {
+		t.tablePrefix = t.tableFiles(t.Data).Prefix()
+	}
 	t.position = start.At
 	t.shape = accumulationShape(t.Data, start.At.Epoch)
 	t.lengths = newEpochLengths(t.Data, t.Order, t.DropLast, start.At.Epoch)
 	t.finalUpdate = t.totalUpdates(start)
 	t.stopSignal = newStopSignal(t.Stop, t.DDP.Stop)
 	if t.ddp, err = trainer.New(ctx, t.group, t.Model, t.Optimizer, t.ddpConfig(start)); err != nil {
+		return err
+	}
+	if err := t.checkRanksHaveSameFiles(ctx, "Data", t.Data); err != nil {
+		return err
+	}
+	if err := t.checkRanksHaveSameFiles(ctx, "Test", t.Test); err != nil {
 		return err
 	}
 	if !start.Resumed {
