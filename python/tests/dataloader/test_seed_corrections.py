@@ -195,6 +195,20 @@ def test_corrected_noise_does_not_depend_on_workers(program):
     assert run(program) == run(program, num_workers=2) == run(program, num_workers="auto")
 
 
+class LateNoise(Noisy):
+    def __getitem__(self, row):
+        return super().__getitem__(row) if row >= 2 else numpy.array([row, 0.0, 0.0, 0.0])
+
+
+def test_views_differ_if_first_batch_has_no_noise():
+    def program(kind):
+        return read_together(*(sharded(kind, LateNoise(ROWS)) for _ in "ab"))
+
+    iterations = run(program)
+    assert equalities(iterations) == equalities(run(program, data.DataLoader))
+    assert iterations == run(program, num_workers=3) == run(program, num_workers="auto")
+
+
 def test_rerun_with_other_workers_is_not_a_second_view():
     def read(workers):
         seed_all(4)

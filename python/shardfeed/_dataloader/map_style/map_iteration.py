@@ -26,6 +26,7 @@ from ..._workers.outputs.copying import copy_row
 from ..fetchers.fetching import Fetcher
 from ..reading.reader_spec import Result
 from ..seeding.batch_seeds import BatchTask, batch_key, with_corrected_keys
+from ..seeding.first_batch import MAX_BATCHES
 from ..seeding.loader_setup import LoaderSetup
 from ..seeding.run_seeds import count_repeat
 from ..state import sampler_states
@@ -70,6 +71,7 @@ class MapIteration:
         runs_worker_init = loader.num_workers and loader.worker_init_fn
         self.shard = shard_key(loader, samplers, record.rank if runs_worker_init else 0)
         self.setup = LoaderSetup(loader.dataset, loader.worker_init_fn)
+        self.first_number = 0  # the number of the first batch to deliver; set by begin()
         self._has_corrected_seeds = False
         record.seed_history = position.seed_corrector.initial_history(record)
         self._indices: Iterator[Index] = iter(())  # yields batches of indices; set by a replay, and by begin()
@@ -95,6 +97,7 @@ class MapIteration:
             owner._sampler_iter = _lazy_iter(self._samplers.outer)
         self._indices = indices_of(owner)  # calls owner._next_index, which reads from owner._sampler_iter
         self._is_running = True
+        self.first_number = self.record.given
         fetcher.begin(self)
 
     def accepts_tasks(self, worker: int) -> bool:
@@ -115,7 +118,9 @@ class MapIteration:
 
         If so, the caller must pass all undelivered tasks to reseed, including `task`, and run them again.
         """
-        if result.first is None or self._has_corrected_seeds:  # a new worker may report the batch again
+        # Each worker reports its own first such batch. Choose the same one for any number of workers and any timing.
+        is_early = task.number < self.first_number + (MAX_BATCHES if self.record.in_order else 1)
+        if result.first is None or self._has_corrected_seeds or not is_early:
             return False
         self._has_corrected_seeds = True
         corrector, has_auto_workers = self._position.seed_corrector, self._position.times.pacer.settings.auto

@@ -43,7 +43,7 @@ class MapReader:
 
         needs_seeds = spec.may_use_random_numbers()
         collation = collation_for(spec.collate_fn, spec.batched, context, self._recorder)
-        self.seeder = Seeder(spec.torch_seeds, spec.compares and needs_seeds, in_main_process=not context.workers)
+        self.seeder = Seeder(spec.torch_seeds, finds_first_batch=spec.compares and needs_seeds)
         self._builder = builder_for(spec, context, self.seeder, collation, self.runner)
         self._seeds_whole_batch = needs_seeds and not self._builder.seeds_samples
 

@@ -119,10 +119,9 @@ class Seeder:
     look at the states before each new seeding.
     """
 
-    def __init__(self, torch_seeds: bool, finds_first_batch: bool, in_main_process: bool) -> None:
+    def __init__(self, torch_seeds: bool, finds_first_batch: bool) -> None:
         self._torch_seeds = torch_seeds
         self._finds_first_batch = finds_first_batch
-        self._in_main_process = in_main_process
         self._task: BatchTask  # set by begin_batch
         self._last_number: int | None = None  # the number of the last batch, or None before the first
         self.finder: FirstBatchFinder | None = None  # set only during the search
@@ -135,14 +134,13 @@ class Seeder:
     def begin_batch(self, task: BatchTask) -> None:
         """Decide whether to check this batch for RNG use, on which corrections to the seeds are based.
 
-        Only the main process or the worker whose first task is batch 0 checks, and it stops once the finder is done or
-        a new iteration begins.
+        Every reader checks from its first task, because any of them may get the iteration's first batch that uses
+        random numbers. It stops once the finder is done or a new iteration begins.
         """
         self._task = task
         if self._last_number is None:
-            should_search = self._finds_first_batch and (task.number == 0 or self._in_main_process)
-            if should_search and owns_generators():  # only the main thread seeds the generators
-                self.finder = FirstBatchFinder(is_from_start=task.number == 0)
+            if self._finds_first_batch and owns_generators():  # only the main thread seeds the generators
+                self.finder = FirstBatchFinder()
         elif self.finder is not None:
             is_new_iteration = task.number <= self._last_number  # batch numbers restart in each iteration
             is_search_over = self.finder.is_done or is_new_iteration

@@ -54,6 +54,7 @@ class Iteration(Protocol):
     """The attributes of a MapIteration that this module reads. The object lives as long as its iterator."""
 
     record: Record
+    first_number: int  # the number of its first batch, which is 0 unless it was resumed
     shard: str
     setup: LoaderSetup
 
@@ -101,7 +102,7 @@ class SeedCorrector:
             origins = {}  # use the base seed, which is the same whichever worker has built the batch
         current = PastIteration(rows, bool(record.workers), record.base_seed, origins, SeedKey(*record.key), {})
         # In the middle of a resumed iteration or of the life of persistent workers, PyTorch's states are unknown.
-        if batch.is_from_start and record.passes == 0:
+        if iteration.first_number == 0 and record.passes == 0:
             history = self._compare_with_earlier(history, current, batch.used, iteration)
         if not self._has_compared_ranks and _may_differ_between_ranks(record, samplers, batch):
             self._has_compared_ranks = True

@@ -12,7 +12,7 @@ from ..._random.states import States, checksums, get_states
 from ..._workers.inspection.generators import rngs_used_since
 from . import augmenters
 
-_MAX_BATCHES = 8  # the number of batches to watch for the use of random numbers
+MAX_BATCHES = 8  # the number of batches to watch for the use of random numbers
 
 
 class FirstBatch(NamedTuple):
@@ -20,15 +20,13 @@ class FirstBatch(NamedTuple):
 
     used: frozenset[str]  # the names of the generators that the batch used
     origins: dict[str, int]  # for every generator, a checksum of the state that it would have had in PyTorch
-    is_from_start: bool  # False if the search began in the middle of a resumed iteration
 
 
 class FirstBatchFinder:
     """Watches batches until one uses random numbers. Create it while the generators still have PyTorch's seeds."""
 
-    def __init__(self, is_from_start: bool) -> None:
+    def __init__(self) -> None:
         self.is_done = False
-        self._is_from_start = is_from_start
         self._pytorch_states = get_states()  # the generator states that PyTorch would have started with
         self._shardfeed_states: States | None = None  # the states after our latest seeding, until they are checked
         self._used_generators: set[str] = set()  # the names of the generators that were used
@@ -54,7 +52,7 @@ class FirstBatchFinder:
         """Return a description of the batch that was just built if it used random numbers, or else None."""
         self.detect_used_generators()
         self._batches += 1
-        self.is_done = bool(self._used_generators) or self._batches == _MAX_BATCHES
+        self.is_done = bool(self._used_generators) or self._batches == MAX_BATCHES
         if not self._used_generators:
             return None
-        return FirstBatch(frozenset(self._used_generators), checksums(self._pytorch_states), self._is_from_start)
+        return FirstBatch(frozenset(self._used_generators), checksums(self._pytorch_states))
