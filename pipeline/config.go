@@ -127,7 +127,7 @@ type Config struct {
 	// errors.Join.
 	//
 	// Transform may drop, repeat and reorder rows. The result keeps the position of b, and the sources and nulls
-	// of its samples. Padding rows must stay at the end; otherwise they are treated as data, with a warning. A
+	// of its samples. Padding rows must stay at the end or be dropped; otherwise the batch fails. A
 	// new batch is copied to memory from Options.Alloc, unless batch.New has already allocated it there.
 	//
 	// A Transform that repeats rows must repeat the padding rows too, instead of dropping them. The padding may be a

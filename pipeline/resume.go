@@ -37,8 +37,8 @@ func (r resumer) resume(c sampler.Cursor) (next *samplingPlan, at sampler.Cursor
 	}
 	r.savedFiles, r.isMidStep = saved.files, saved.extraBatches > 0
 	if saved.files.IsKnown() && saved.files.Selection != r.initialPlan.files.Selection {
-		return nil, c, fault.Optionf("sampler: Config.Select lists different rows than when the state was saved; " +
-			"restore the original selection, or start a new epoch without the saved state")
+		return nil, c, r.addCompatibilityHint(fault.Optionf("sampler: Config.Select lists different rows than when the state was saved; " +
+			"restore the original selection, or start a new epoch without the saved state"))
 	}
 	if r.isMidStep {
 		next, at, err = r.resumeMidStep(c, saved)

@@ -70,6 +70,8 @@ var rewordings = []string{
 	"set Config.AutoWorkers", "increase Config.Workers",
 	" and, for a database, by SetMaxOpenConns", "",
 	" If the data source cannot handle that many concurrent reads, set Options.MaxWorkers.", "",
+	"Config.Select lists different rows than when the state was saved; restore the original selection, or start a new epoch without the saved state",
+	"the data has changed, so other rows are held out for testing; restore the original data, or start a new run",
 	"set Config.CPU instead of Config.GPU", "use --device cpu",
 	"(enable DropLast and set Tail to sampler.Drop)", "with --drop-last",
 }
