@@ -96,6 +96,13 @@ def test_later_epoch_raises_if_saved_inside_loop(make, options):
     assert train(loaded(make(**options), {**state, "_iterator_finished": True}), [1]) == train(make(), [1])
 
 
+def test_saving_run_warns_if_its_state_would_be_refused():
+    loader = distributed()
+    save_inside_loop(loader, 2)
+    with pytest.warns(ResumeWarning, match="left unfinished"):
+        train(loader, [1])
+
+
 def test_accept_turns_the_error_into_a_warning(monkeypatch):
     state = save_inside_loop(distributed(), 2)
     monkeypatch.setenv("SHARDFEED_STRICT_RESUME", "accept")

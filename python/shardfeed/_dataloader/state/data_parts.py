@@ -24,7 +24,7 @@ import torch
 from torch.utils.data import Subset
 
 from ..._base.hints import UserDataset
-from ..._base.stand_ins import is_instance
+from ..._base.stand_ins import is_instance, plain_type
 from ..._data.dataset import Dataset
 from ..._running.samplers import instance_dict
 from .fingerprint import dataset_length, full_fingerprint
@@ -33,6 +33,7 @@ from .record import DataPart
 _MAX_DEPTH = 6  # levels of nested Datasets to visit
 _MAX_MEMBERS = 16  # the Datasets to visit in a list, such as that of a ConcatDataset
 _MAX_PARTS = 64  # limits the size of a state
+_MAX_EAGER_INDICES = 1 << 22  # limits the cost for a program that never saves a state
 _PATH = re.compile(r"[^\n]*(\.[A-Za-z]\w{0,7}(\?\S*)?|/[^\s/]+)")  # ends in an extension, or has a directory
 _SELECTION = re.compile(r"a selection of [^;]*\(([0-9a-f]{16})\)")  # its hash, in a shardfeed.Dataset's order
 
@@ -69,7 +70,7 @@ class DataHistory:
         """Remember the Subsets of the first iteration. The other parts take longer, and must wait for a save."""
         if self._earlier is None:
             subsets = (found for found in _find_parts(dataset) if isinstance(found.value, Subset))
-            self._earlier = {found.where: _describe(found) for found in subsets}
+            self._earlier = {found.where: _describe(found) for found in subsets if _is_small(found.value)}
 
     def describe(self, dataset: UserDataset) -> dict[str, DataPart]:
         """Return describe(dataset), and compare it with the previous result."""
@@ -139,12 +140,13 @@ def _find_parts(dataset: UserDataset) -> list[_Found]:
             parts.append(_Found(where, value, is_in_subset))
         elif _is_dataset(value):
             visited.add(id(value))
-            if isinstance(value, Subset):
+            if isinstance(value, Subset) and "indices" in vars(value):
                 is_in_subset = True
                 parts.append(_Found(f"{where}.indices", value, is_in_subset))
             rows = dataset_length(value) if _may_have_paths(value) else 0
             for name, attribute in list(instance_dict(value).items()):
-                visit(attribute, f"{where}.{name}", rows, is_in_subset, depth + 1)
+                with suppress(Exception):  # an attribute may be any object, such as a proxy that fails when inspected
+                    visit(attribute, f"{where}.{name}", rows, is_in_subset, depth + 1)
         elif _is_path_list(value):
             visited.add(id(value))
             parts.append(_Found(where, value, is_in_subset, has_all_rows=depth == 0 or len(value) == rows))
@@ -163,13 +165,19 @@ def _is_dataset(value: object) -> bool:
     return hasattr(type(value), "__getitem__")
 
 
+def _is_small(subset: UserDataset) -> bool:
+    return dataset_length(subset) <= _MAX_EAGER_INDICES
+
+
 def _may_have_paths(dataset: object) -> bool:
-    return any(map(_is_path_list, list(instance_dict(dataset).values())))
+    with suppress(Exception):
+        return any(map(_is_path_list, list(instance_dict(dataset).values())))
+    return False
 
 
 def _is_path_list(value: Any) -> bool:
-    is_array = isinstance(value, numpy.ndarray) and value.ndim == 1
-    if not is_array and not is_instance(value, (list, tuple)):
+    is_array = type(value) is numpy.ndarray and value.ndim == 1
+    if not is_array and plain_type(value) not in (list, tuple):  # indexing a subclass might load a row
         return False
     with suppress(IndexError):  # the list is empty
         return all(_path_of(value[index]) for index in (0, -1))

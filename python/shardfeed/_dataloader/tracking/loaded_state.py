@@ -43,7 +43,8 @@ class AtLoad:
     def begin_iteration(self, samplers: SamplerStack) -> None:
         """Set was_epoch_set, and give the sampler a plain number again."""
         marker = self._marker
-        if marker is not None and self._attributes.get("epoch") is marker:
+        is_intact = self._attributes.get("epoch") is marker
+        if marker is not None and is_intact:
             marker.was_kept = True  # another loader may share the sampler
             self._attributes["epoch"] = int(marker)
         was_marker_replaced = marker is not None and not marker.was_kept

@@ -128,7 +128,8 @@ def check_skipped_rest(saved: Record, epoch: int | None, is_known: bool) -> None
         'break, add "_iterator_finished": True to this state before you load it, and save '
         "state_dict(end_epoch=True) from now on."
     )
-    report(message, is_known=is_known and saved.was_open)
+    was_training = saved.was_open and saved.given > 0  # a program may also create an iterator that it never uses
+    report(message, is_known=is_known and was_training)
 
 
 def _replay_matches(saved: Record, replayed: Record) -> bool:
