@@ -77,7 +77,7 @@ func TestTrainRejectsInvalidInput(t *testing.T) {
 		{nil, trainArgs(data, "--checkpoint", used, "--resume", "--order", "torch"), 1, []string{used, "order", "torch", "keyed"}},
 		{nil, trainArgs(data, "--checkpoint", used, "--resume", "--global-batch", "64"), 1, []string{used, "global batch", "64", "32"}},
 		{nil, trainArgs(data, "--checkpoint", used, "--resume", "--classes", "11"), 1, []string{used, "fc2", "[10 512]", "[11 512]"}},
-		{nil, trainArgs(other, "--checkpoint", used, "--resume"), 1, []string{used, "changed from 509 to 40 rows"}},
+		{nil, trainArgs(other, "--checkpoint", used, "--resume"), 1, []string{used, "the number of files is 1 instead of 3", "--allow-changes"}},
 		{nil, trainArgs(data, "--checkpoint", filepath.Join(file, "below")), 1, []string{file}},
 		{nil, trainArgs(data, "--samples-log", filepath.Join(file, "below")), 1, []string{file, "--samples-log"}},
 		{nil, trainArgs(data, "--lr", "1e30"), 1, []string{"is not finite at step", "--lr", "--clip-norm"}},
