@@ -106,9 +106,9 @@ def _accelerate_share(shard: Any) -> Share:
 
 
 def has_only_known_samplers(samplers: SamplerStack, world_size: int) -> bool:
-    """Report whether all samplers come from PyTorch, torchdata or Accelerate, and so make no collective calls."""
+    """Report whether all samplers are ours or from PyTorch, torchdata or Accelerate, which make no collective calls."""
     _, row_sampler = _share_and_row_sampler(samplers, world_size)
-    return has_known_iter(row_sampler, _YIELDING_INTEGERS | {"torch.SequentialSampler"})
+    return has_known_iter(row_sampler, _YIELDING_INTEGERS | {"torch.SequentialSampler", "shardfeed.EagerRandomSampler"})
 
 
 def has_known_iter(sampler: object, known: set[str]) -> bool:
