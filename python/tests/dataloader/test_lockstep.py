@@ -204,7 +204,10 @@ def test_sampler_with_collectives_resumes_exactly(kind, workers, share, learners
 @pytest.mark.filterwarnings("ignore")
 @pytest.mark.parametrize("has_own_state", [True, False])
 @pytest.mark.parametrize("kind", [CurriculumSampler, RemainingRowsSampler, EagerBatchSampler])
-def test_all_ranks_communicate_at_the_same_steps(kind, has_own_state):
+def test_all_ranks_communicate_at_the_same_steps(kind, has_own_state, monkeypatch):
+    if not has_own_state:  # rank 1 cannot know that it has learned nothing, so by default it raises an error
+        monkeypatch.setenv("SHARDFEED_STRICT_RESUME", "accept")
+
     def record_events(rank, saved):
         log = []
         with mock.patch("shardfeed._running.ranks.rank_and_world_size", return_value=(rank, WORLD)):
