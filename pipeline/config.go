@@ -68,20 +68,21 @@ type Config struct {
 	// DropLast omits the last step of an epoch on all ranks if any rank's batch would be incomplete.
 	DropLast bool
 	// Select restricts the dataset to the given rows: sample i is row Select[i]. nil means all rows. Unlike
-	// [Dataset.Select], it is not recorded in cursors, so Resume cannot detect another selection of the same size,
-	// and may not detect changed data. Use it only with [New], or if the selection may be empty.
+	// [Dataset.Select], it also works with [New], and the selection may be empty.
 	Select []int
 	// AllowChanges lets [Pipeline.Resume] continue a run after the weights, length or sources of a mixture have
-	// changed, or after files were appended between epochs. Each source keeps its position. The option is
-	// required only for the first resume after the change.
+	// changed, or after files were added, removed or rewritten. Each source keeps its position if it can. The option is
+	// required only for the first resume after the change, or until an epoch has finished on the old files.
 	//
 	//   - New weights apply from the next step.
 	//   - The current epoch continues to its new length, or ends immediately if it is already past that length.
 	//   - An added source starts at its first row. Sources can be added only at the end, unless the mixture has
 	//     named sources or contains a [Stream].
 	//   - A removed source keeps its position in case it is added again.
-	//   - A source with appended files first finishes its old rows. The new files must sort after the old ones.
-	//     Such a source must have no selection, split or row weights, because its old rows would be renumbered.
+	//   - If new files sort after the old ones, the current epoch finishes on the old files. After a repair or
+	//     conversion that keeps the names and the number of rows, it continues. After any other change of files, it
+	//     ends. See docs/guides/new-files.md, also for mixtures.
+	//   - A source with a selection, split or row weights must keep its rows, and classes must keep their numbers.
 	//   - Only the outermost mixture can change.
 	//   - With a streaming order, a mixture must not change to or from reading only weighted sources (see
 	//     [Dataset.Weighted]), because those don't use the order.

@@ -13,6 +13,7 @@ import (
 	"testing"
 
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/rows/fingerprint"
 	"github.com/shardfeed/shardfeed/internal/testsupport/long"
 	"github.com/shardfeed/shardfeed/pipeline"
 	"github.com/shardfeed/shardfeed/sampler"
@@ -245,7 +246,7 @@ func TestComposedDatasetsMatchGoldenChecksums(t *testing.T) {
 		for _, d := range []pipeline.Dataset{a.Dataset, mixed, b.Bucket(40, "")} {
 			cfg := pipeline.Config{BatchSize: 4, Order: order, Seed: 5, Options: shards.Options{Cache: t.TempDir()}}
 			c := openDataset(t, d, cfg).Cursor(batch.Step{Epoch: 2})
-			name, _, _ := strings.Cut(c.Order, "; the sources")
+			name, _, _ := strings.Cut(fingerprint.Trim(c.Order), "; the sources")
 			got = append(got, fmt.Sprintf("%08x", crc32.ChecksumIEEE(fmt.Append(nil, name, readTokenRows(t, d, cfg, c)))))
 		}
 	}

@@ -16,6 +16,7 @@ import (
 	"testing"
 
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/rows/fingerprint"
 	"github.com/shardfeed/shardfeed/internal/testsupport/long"
 	"github.com/shardfeed/shardfeed/pipeline"
 	"github.com/shardfeed/shardfeed/sampler"
@@ -286,7 +287,15 @@ func TestResumeSingleDatasetAsMixture(t *testing.T) {
 			t.Fatalf("step %d: %d rows were repeated early with warnings %q, want no repeats or warnings", i, early, warnings)
 		}
 	}
-	runSteps(t, mixNamed(0, twin.withWeight(1), web.withWeight(1)), cfg, cursors[2], 1)
+	withTwin := mixNamed(0, twin.withWeight(1), web.withWeight(1))
+	after, _ = runSteps(t, withTwin, cfg, cursors[2], 50)
+	counts = repeatTracker{}
+	for i, step := range slices.Concat(before, after) {
+		if early := counts.add(step, []*sourceDir{web, twin}); early > 0 || warnings != nil {
+			t.Fatalf("step %d beside a source of equal size: %d rows were repeated early with warnings %q, want none", i, early, warnings)
+		}
+	}
+	runSteps(t, withTwin, cfg, withoutFingerprint(cursors[2]), 1)
 	if len(warnings) != 1 || !strings.Contains(warnings[0], `source "twin" is assumed to be that dataset`) {
 		t.Errorf("resuming with two sources of the saved size warned %q, want one warning that twin is assumed to be the saved dataset",
 			warnings)
@@ -315,6 +324,7 @@ func TestResumeRejectsIncompatibleChanges(t *testing.T) {
 		return pipeline.Source{Name: name, Data: d, Weight: 1}
 	}
 	withNames, plain := mixNamed(0, web.withWeight(1), code.withWeight(1)), mixUnnamed(0, web.withWeight(1), code.withWeight(1))
+	dropFingerprint := func(c *sampler.Cursor) { *c = withoutFingerprint(*c) }
 	future := func(old, new string) func(*sampler.Cursor) {
 		return func(c *sampler.Cursor) { c.Order = strings.Replace(c.Order, old, new, 1) }
 	}
@@ -335,12 +345,15 @@ func TestResumeRejectsIncompatibleChanges(t *testing.T) {
 		{then: plain, now: mixUnnamed(0, code.withWeight(1), web.withWeight(1)), cfg: allowChangesConfig, want: []string{"source 0 now refers to the data that was saved as source 1"}},
 		{then: plain, now: mixUnnamed(0, web.withWeight(1), other.withWeight(1), code.withWeight(1)), cfg: allowChangesConfig, want: []string{"source 1 is now source 2"}},
 		{then: withNames, now: mixNamed(0, as("web", code.dataset()), as("code", web.dataset())), cfg: allowChangesConfig, want: []string{`source "web" now refers to the data that was saved as source "code"`}},
-		{then: withNames, now: mixNamed(0, web.withWeight(1), as("code", math.dataset())), cfg: allowChangesConfig, want: []string{`source "code" has changed since`, "80 rows", "30 rows"}},
-		{then: withNames, now: mixNamed(0, web.withWeight(1), as("code", other.dataset())), cfg: allowChangesConfig, want: []string{`source "code" refers to different files`, "books"}},
-		{then: withNames, now: mixNamed(0, web.withWeight(1), as("code", alike.dataset())), cfg: allowChangesConfig, want: []string{`source "code" refers to different files`, "papers"}},
+		{then: withNames, now: mixNamed(0, web.withWeight(1), as("code", math.dataset())), want: []string{`files of source "code" have changed`, "1 instead of 2", "Config.AllowChanges"}},
+		{then: withNames, now: mixNamed(0, web.withWeight(1), as("code", math.dataset())), cfg: allowChangesConfig, edit: dropFingerprint, want: []string{`source "code" has changed since`, "80 rows", "30 rows"}},
+		{then: withNames, now: mixNamed(0, web.withWeight(1), as("code", other.dataset())), want: []string{`files of source "code" have changed`, "sizes", "Config.AllowChanges"}},
+		{then: withNames, now: mixNamed(0, web.withWeight(1), as("code", alike.dataset())), want: []string{`files of source "code" have changed`, "contents", "Config.AllowChanges"}},
 		{then: withNames, now: mixNamed(0, web.withWeight(1), as("code", code.dataset().Select([]int{1, 2}))), cfg: allowChangesConfig, want: []string{`source "code" has changed since`, "a selection of 2"}},
 		{then: withNames, now: withNames, cfg: pipeline.Config{AllowChanges: true, Seed: 1}, want: []string{"seed changed from 0 to 1"}},
 		{then: withNames, now: withNames, cfg: pipeline.Config{AllowChanges: true, Order: "torch"}, want: []string{"keyed/1(80) to torch/2(80)"}},
+		{then: withNames, now: withNames, edit: future("files/1", "files/2"), want: []string{"newer version", "files/2"}},
+		{then: withNames, now: withNames, edit: future("files/1(", "files/1(x"), want: []string{"corrupt", "fingerprint"}},
 		{then: withNames, now: withNames, edit: future("course/1", "course/2"), want: []string{"newer version", "course/2"}},
 		{then: withNames, now: withNames, edit: future(`"stages"`, `"ramps":1,"stages"`), want: []string{"newer version", "ramps"}},
 		{then: withNames, now: withNames, edit: future(`[1,1]`, `[2,1]`), want: []string{"corrupt", "source 2"}},
@@ -364,6 +377,12 @@ func TestResumeRejectsIncompatibleChanges(t *testing.T) {
 	}
 }
 
+// withoutFingerprint returns c as a release before v0.13.0 would have saved it.
+func withoutFingerprint(c sampler.Cursor) sampler.Cursor {
+	c.Order = fingerprint.Trim(c.Order)
+	return c
+}
+
 var allowChangesConfig = pipeline.Config{AllowChanges: true}
 
 func TestResumeAfterAddingFiles(t *testing.T) {
@@ -379,21 +398,24 @@ func TestResumeAfterAddingFiles(t *testing.T) {
 		midway bool
 		cfg    pipeline.Config
 		refuse bool // whether to resume without AllowChanges
+		old    bool // whether the cursor lacks a fingerprint, as before v0.13.0
 		rows   int  // expected number of rows in the next epoch
 		want   string
 	}{
-		"plain":            {of: same, rows: 50},
-		"sorts first":      {of: same, file: "+.arrow", rows: 50},
-		"concat":           {of: func(d pipeline.Dataset) pipeline.Dataset { return pipeline.Concat(d, split(other.dataset())) }, rows: 60},
-		"mixture":          {of: inMixture, rows: 20},
-		"no consent":       {of: same, refuse: true, want: "grown by 10 rows (saved: [40 rows], current: [50 rows]); to resume with these changes, set Config.AllowChanges"},
-		"midway":           {of: same, midway: true, want: "only between epochs"},
-		"mixture, midway":  {of: inMixture, midway: true, want: "only between epochs"},
-		"mixture, first":   {of: inMixture, file: "+.arrow", want: "as a separate source"},
-		"split":            {of: split, want: "as a separate source"},
-		"split in mixture": {of: func(d pipeline.Dataset) pipeline.Dataset { return inMixture(split(d)) }, want: "as a separate source"},
-		"Config.Select":    {of: same, cfg: pipeline.Config{Select: []int{1, 2, 30}, Order: pipeline.StreamingAuto}, want: "as a separate source"},
-		"select":           {of: func(d pipeline.Dataset) pipeline.Dataset { return d.Select([]int{1, 2, 3, 5, 8, 13, 21}) }, want: "as a separate source"},
+		"plain":               {of: same, rows: 50},
+		"sorts first":         {of: same, file: "+.arrow", rows: 50},
+		"concat":              {of: func(d pipeline.Dataset) pipeline.Dataset { return pipeline.Concat(d, split(other.dataset())) }, rows: 60},
+		"mixture":             {of: inMixture, rows: 20},
+		"no consent":          {of: same, refuse: true, want: "(the number of files is 3 instead of 2); to resume with these changes, set Config.AllowChanges"},
+		"old, no consent":     {of: same, old: true, refuse: true, want: "grown by 10 rows (saved: [40 rows], current: [50 rows]); to resume with these changes, set Config.AllowChanges"},
+		"old, midway":         {of: same, old: true, midway: true, want: "only between epochs"},
+		"old mixture, midway": {of: inMixture, old: true, midway: true, want: "only between epochs"},
+		"mixture, first":      {of: inMixture, file: "+.arrow", rows: 20},
+		"concat, midway":      {of: func(d pipeline.Dataset) pipeline.Dataset { return pipeline.Concat(other.dataset(), d) }, midway: true, want: "different dataset"},
+		"split":               {of: split, want: "as a separate source"},
+		"split in mixture":    {of: func(d pipeline.Dataset) pipeline.Dataset { return inMixture(split(d)) }, want: "as a separate source"},
+		"Config.Select":       {of: same, cfg: pipeline.Config{Select: []int{1, 2, 30}, Order: pipeline.StreamingAuto}, want: "as a separate source"},
+		"select":              {of: func(d pipeline.Dataset) pipeline.Dataset { return d.Select([]int{1, 2, 3, 5, 8, 13, 21}) }, want: "as a separate source"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			web, cfg := newSourceDir(t, "web", 0, 20, 20), c.cfg
@@ -402,6 +424,9 @@ func TestResumeAfterAddingFiles(t *testing.T) {
 			saved := first.Cursor(batch.Step{Index: first.Steps() - 1})
 			if c.midway {
 				saved.Step--
+			}
+			if c.old {
+				saved = withoutFingerprint(saved)
 			}
 			web.addFile(t, cmp.Or(c.file, "9.arrow"), 10)
 			second := openDataset(t, c.of(web.dataset()), cfg)
@@ -421,7 +446,8 @@ func TestResumeAfterAddingFiles(t *testing.T) {
 	}
 }
 
-// If a named source has moved to another directory, the run resumes with the same rows and warns about the move.
+// If a named source has moved to another directory, the run resumes with the same rows. It warns about the move only
+// if the cursor has no fingerprint.
 func TestResumeWithMovedSource(t *testing.T) {
 	web, code, moved := newSourceDir(t, "web", 0, 50), newSourceDir(t, "code", 1, 20, 30), newSourceDir(t, "moved", 1, 20, 30)
 	want, cursors := runSteps(t, mixNamed(0, web.withWeight(1), code.withWeight(1)), pipeline.Config{}, sampler.Cursor{}, 20)
@@ -430,6 +456,10 @@ func TestResumeWithMovedSource(t *testing.T) {
 	var warnings []string
 	cfg.Warn = func(w string) { warnings = append(warnings, w) }
 	got, _ := runSteps(t, mixNamed(0, web.withWeight(1), moved.withWeight(1)), cfg, cursors[4], 15)
+	if !reflect.DeepEqual(got, want[5:]) || warnings != nil {
+		t.Errorf("resuming with a moved source gave steps %v and warnings %q, want %v and no warning", got, warnings, want[5:])
+	}
+	got, _ = runSteps(t, mixNamed(0, web.withWeight(1), moved.withWeight(1)), cfg, withoutFingerprint(cursors[4]), 15)
 	if !reflect.DeepEqual(got, want[5:]) || len(warnings) != 1 || !strings.Contains(warnings[0], "to moved since") {
 		t.Errorf("resuming with a moved source gave steps %v and warnings %q, want %v and one warning about the move",
 			got, warnings, want[5:])

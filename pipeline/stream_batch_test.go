@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/rows/fingerprint"
 	"github.com/shardfeed/shardfeed/internal/testsupport/long"
 	"github.com/shardfeed/shardfeed/pipeline"
 	"github.com/shardfeed/shardfeed/sampler"
@@ -99,7 +100,7 @@ func TestStreamCursorRecordsOnlyUnalignedBatchSizes(t *testing.T) {
 				t.Errorf("cursor after resuming with global batch size 20 = %+v, want step 1 and the unchanged order %q", aligned, saved.Order)
 			}
 			unaligned := cursorAfterResume(t, d, cfg, 7, saved, 0)
-			if !strings.HasPrefix(unaligned.Order, "stream/2 ") || unaligned.Step != 3 {
+			if !strings.HasPrefix(fingerprint.Trim(unaligned.Order), "stream/2 ") || unaligned.Step != 3 {
 				t.Errorf("cursor after resuming with global batch size 7 = %+v, want step 3 and an order in format stream/2", unaligned)
 			}
 			if again := cursorAfterResume(t, d, cfg, 7, unaligned, 0); again != unaligned {

@@ -13,6 +13,7 @@ import (
 	"testing"
 
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/rows/fingerprint"
 	"github.com/shardfeed/shardfeed/pipeline"
 	"github.com/shardfeed/shardfeed/sampler"
 	"github.com/shardfeed/shardfeed/shards"
@@ -371,6 +372,9 @@ func TestStreamResumeDetectsChangedFileContents(t *testing.T) {
 
 	os.Rename(newCorpus(t, 51, 20).filePath(0), c.filePath(0))
 	w := newRankGroup(t, d, pipeline.Config{}, 1)
+	checkErrorContains(t, w.resume(at), "the contents or the order of the files differ", "Config.AllowChanges")
+
+	at.Order = fingerprint.Trim(at.Order) // as if the fingerprint had missed the change
 	if err := w.resume(at); err != nil {
 		t.Fatalf("resuming failed: %v", err)
 	}

@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"slices"
-	"strings"
 	"testing"
 
 	"github.com/shardfeed/shardfeed/batch"
@@ -129,18 +128,18 @@ func TestPadAfterTransformErrors(t *testing.T) {
 	}
 }
 
-func TestNewWarnsOfIgnoredOptions(t *testing.T) {
+func TestNewRejectsOptionsThatWouldChangeRows(t *testing.T) {
 	for want, opts := range map[string]shards.Options{
-		"ignores Options.Pad, Options.MaxLength;": {Pad: map[string]float64{"id": 0}, MaxLength: 3},
-		"ignores Options.Columns, Options.Cache;": {Columns: []string{"id"}, Cache: t.TempDir()},
-		"": {SkipBad: 1, Skipped: func(error) {}, Alloc: batch.Heap, Pad: map[string]float64{}},
+		"support Options.Pad, Options.MaxLength;": {Pad: map[string]float64{"id": 0}, MaxLength: 3},
+		"support Options.Columns;":                {Columns: []string{"id"}, Cache: t.TempDir()},
+		"":                                        {SkipBad: 1, Skipped: func(error) {}, Alloc: batch.Heap, Pad: map[string]float64{}, Cache: t.TempDir(), Nulls: true},
 	} {
-		var got string
-		opts.Warn = func(message string) { got += message }
-		newPipeline(t, rowsWithDamage{}, pipeline.Config{Options: opts})
-		if !strings.Contains(got, want) || (got == "") != (want == "") {
-			t.Errorf("got the warning %q, want %q", got, want)
+		if want == "" {
+			newPipeline(t, rowsWithDamage{}, pipeline.Config{Options: opts})
+			continue
 		}
+		_, err := pipeline.New(rowsWithDamage{}, pipeline.Config{Options: opts})
+		checkErrorContains(t, err, want, "pipeline.Own")
 	}
 }
 

@@ -11,15 +11,15 @@ import (
 	"github.com/shardfeed/shardfeed/pipeline/internal/filesum"
 )
 
-// skipBadOption matches Options.SkipBad in the Options of a shards.Origin, where it comes last. A job that has reached
-// that limit may resume with a higher one.
-var skipBadOption = lazy.Regexp(` ?\bSkipBad=\d+$`)
+// lenientOptions matches the Options of a shards.Origin that only decide whether something is an error. A job may
+// resume with a higher SkipBad, which comes last, and a pipeline sets LoosePad whenever it has a Transform.
+var lenientOptions = lazy.Regexp(` Loose(Fill|Pad)=true| SkipBad=\d+$`)
 
 // hashReadingOptions hashes the options that affect the contents of data's rows.
 func hashReadingOptions(data *pipeline.Pipeline) string {
 	var tableOptions []string
 	for _, table := range data.Tables() {
-		tableOptions = append(tableOptions, skipBadOption().ReplaceAllString(table.Origin().Options, ""))
+		tableOptions = append(tableOptions, strings.TrimSpace(lenientOptions().ReplaceAllString(" "+table.Origin().Options, "")))
 	}
 	// The pipeline itself decodes images, and pads the columns of custom data and of a Transform.
 	cfg := data.Config()

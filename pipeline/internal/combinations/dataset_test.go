@@ -81,30 +81,30 @@ func (r *trial) dataset(n *Node, intact, measured bool) pipeline.Dataset {
 	case "own", "structs":
 		return pipeline.Own(fmt.Sprint("own", n.Leaf), customData{n.Leaf, r.BadRead, n.Op == "structs", r.Nulls, intact, measured})
 	case "torn":
-		return pipeline.Files(leafDir(n.Op, n.Leaf), shards.Options{SkipBad: 100})
+		return pipeline.Files(r.leafDir(n.Op, n.Leaf), shards.Options{SkipBad: 100})
 	case "csv", "csvtorn":
 		opts := shards.Options{SkipBad: 100, Columns: []string{"id", "input_ids"}, Matrices: map[string][]string{"input_ids": csvTokenColumns()}}
-		return pipeline.Files(leafDir(n.Op, n.Leaf), opts)
+		return pipeline.Files(r.leafDir(n.Op, n.Leaf), opts)
 	case "images", "imagesbad":
 		if intact {
-			return files(leafDir("images", n.Leaf))
+			return files(r.leafDir("images", n.Leaf))
 		} else if r.SourceLimit {
-			return pipeline.Files(leafDir(n.Op, n.Leaf), shards.Options{SkipBad: skipLimit})
+			return pipeline.Files(r.leafDir(n.Op, n.Leaf), shards.Options{SkipBad: skipLimit})
 		}
-		return files(leafDir(n.Op, n.Leaf))
+		return files(r.leafDir(n.Op, n.Leaf))
 	case "configselect": // see config
 		return inputs[0]
 	case "jsonl", "parquet", "shards", "lost":
 		if intact && n.Op == "lost" {
-			return files(leafDir("shards", n.Leaf))
+			return files(r.leafDir("shards", n.Leaf))
 		}
-		return files(leafDir(n.Op, n.Leaf))
+		return files(r.leafDir(n.Op, n.Leaf))
 	case "stream", "streamshards", "streamtorn", "streamparquet":
 		s := pipeline.Streaming{Length: n.N, Lanes: min(n.M%5, len(leafFiles[n.Leaf])), Window: n.M / 5, Options: shards.Options{SkipBad: 100}}
 		if n.Seed > 0 {
 			s.Transform = streamTransform(n.Seed)
 		}
-		return pipeline.Stream(leafDir(storedKind(n.Op), n.Leaf), s)
+		return pipeline.Stream(r.leafDir(storedKind(n.Op), n.Leaf), s)
 	case "select", "permute":
 		return inputs[0].Select(r.selection(n, r.model(n.Inputs[0], measured).n))
 	case "split":

@@ -32,7 +32,7 @@ const perPass = 1_000_000 // a stream's transform adds this to the tokens in eac
 const maxTokens = 9
 
 // isCorruptImage reports whether a document's image is corrupt in a leaf of the kind "imagesbad". The first image and all
-// sizes are as in the intact leaf, so that a cursor fits both.
+// sizes are as in the intact leaf.
 func isCorruptImage(id int) bool { return id%100 > 0 && isBad(id, 4) }
 
 type doc struct {

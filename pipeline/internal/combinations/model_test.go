@@ -163,7 +163,10 @@ func (r *trial) readInOrder(n *Node, measured bool) (units [][]int) {
 	if !n.has("bucket") && !r.Pad {
 		cfg.PadMultiple = 0
 	}
+	edit := r.fileEdit
+	r.fileEdit = "" // the model describes the original files
 	p, err := r.dataset(n, true, measured).Open(context.Background(), cfg)
+	r.fileEdit = edit
 	endIfRefused("open part", err)
 	defer p.Close()
 	for b, err := range p.Epoch(context.Background(), 0, 0) {

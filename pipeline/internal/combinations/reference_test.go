@@ -68,6 +68,9 @@ func (r *trial) readAlone(from sampler.Cursor, global int, intact bool) (all []o
 	p, err := r.open(cfg, intact)
 	endIfRefused("open reference", err)
 	defer p.Close()
+	if intact {
+		from = r.forIntactFiles(from)
+	}
 	for b, err := range p.From(context.Background(), from, endEpoch(p)) {
 		endIfRefused("read reference", err)
 		s := r.observe(b, intact)

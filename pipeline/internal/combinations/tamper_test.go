@@ -5,7 +5,6 @@ import (
 	"math/rand/v2"
 	"reflect"
 	"slices"
-	"strings"
 )
 
 // This file loads a cursor into slightly different pipelines. Each must refuse the cursor, or deliver the same rows.
@@ -15,9 +14,6 @@ func (h *history) tamper(launch int) {
 	for range 4 {
 		other := &trial{Case: clone(h.Case), change: h.change}
 		n, what := other.changeSomething(random, h.buckets)
-		if n.Op == "configselect" && strings.HasPrefix(what, "seed of") { // cursors do not record Config.Select
-			continue
-		}
 		// AllowChanges must not permit a change outside the outermost mixture.
 		top := other.Data
 		for top.Op == "pack" || top.Op == "bucket" { // these apply to each source of a mixture
@@ -26,6 +22,7 @@ func (h *history) tamper(launch int) {
 		isPermitted := n == top && n.isMixture() || what == "leaf" || h.streams && what == "group"
 		h.checkRefusedOrSame(other, what, !isPermitted && random.IntN(2) == 0)
 	}
+	h.resumeOnEditedFiles(pick(random, "rewritten", "renamed", "added"))
 }
 
 // changeSomething changes a setting of the case or its node n, and returns what it has changed.
@@ -56,7 +53,8 @@ func (r *trial) changeSomething(random *rand.Rand, hasBuckets bool) (n *Node, wh
 	return n, what
 }
 
-func (h *history) checkRefusedOrSame(other *trial, what string, allowChanges bool) {
+// checkRefusedOrSame loads the cursor into the pipeline of another case. It returns the error if that is refused.
+func (h *history) checkRefusedOrSame(other *trial, what string, allowChanges bool) error {
 	defer func() {
 		if p := recover(); p != nil && reflect.TypeOf(p) != reflect.TypeFor[refusal]() {
 			panic(p)
@@ -65,29 +63,31 @@ func (h *history) checkRefusedOrSame(other *trial, what string, allowChanges boo
 	other.normalize()
 	other.model(other.Data, false)
 	cfg := other.config(Launch{Workers: 1}, h.global, 0, true)
-	// With Config.Select, a cursor identifies the data only by the size of the selection.
+	// With Config.Select, a cursor identifies custom data only by the selection.
 	selected := h.config(Launch{Workers: 1}, h.global, 0, true).Select
-	if what == "leaf" && selected != nil && len(selected) == len(cfg.Select) {
-		return
+	hasFingerprint := !h.Data.has("own") && !h.Data.has("structs") && !h.Data.has("imagesbad")
+	if what == "leaf" && selected != nil && slices.Equal(selected, cfg.Select) && !hasFingerprint {
+		return nil
 	}
 	cfg.DropLast, cfg.AllowChanges = cfg.DropLast && h.streams, allowChanges
 	p, err := other.open(cfg, true)
 	if err != nil {
-		return
+		return err
 	}
 	defer p.Close()
 	steps := 0
-	for b, err := range p.From(context.Background(), h.cursor, endEpoch(p)) {
+	for b, err := range p.From(context.Background(), h.forIntactFiles(h.cursor), endEpoch(p)) {
 		if err != nil {
 			counts["changed pipelines that refused the cursor"]++
-			return
+			return err
 		}
 		at := slices.IndexFunc(h.upcoming, func(s referenceStep) bool { return s.epoch == b.Epoch && s.index == b.Index })
 		if steps++; at < 0 || steps > 12 {
-			return
+			break
 		}
 		if want, got := rowKeys(h.upcoming[at].intact), rowKeys(rowsOf(b, h.packed)); !slices.Equal(want, got) {
 			fail("Resume accepts another "+what, "%+v has %v, want %v; AllowChanges is %v\n%v\n%+v", b.Step, got, want, allowChanges, other.Case, h.cursor)
 		}
 	}
+	return nil
 }

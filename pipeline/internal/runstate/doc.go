@@ -14,8 +14,8 @@
 // the world size nor a position for each source, since the sampling order is a pure function of the seed, the
 // epoch and the position.
 //
-// The string Cursor.Order identifies the order and the data, as in "keyed/1(60000) over DATA". DATA has one of
-// two forms:
+// The string Cursor.Order identifies the order and the data, as in "keyed/1(60000) over DATA". The pipeline puts a
+// fingerprint of the files before that (package fingerprint). DATA has one of two forms:
 //
 //   - Usually it is a plain description, which only lets a resume notice a difference (description.go).
 //   - If the sources have names, the order is "streaming:auto", or the mixture has changed, it is the format
@@ -31,8 +31,8 @@
 // # Resuming
 //
 // pipeline.Pipeline.Resume leaves the work to a resumer (pipeline/resume_counted.go). If the cursor and the
-// pipeline both have plain descriptions, and these match, the pipeline keeps its current order. Otherwise,
-// the resumer takes three steps:
+// pipeline both have plain descriptions, and these and the fingerprints match, the pipeline keeps its current
+// order. Otherwise, the resumer takes three steps:
 //
 //   - [Parse] reads the saved State.
 //   - [State.Continue] (continue.go) compares it with the current [Data], and returns the State
@@ -84,13 +84,12 @@
 //	 {"position":4,"length":8,"parts":[[0,3],[2,1]]},
 //	 {"epoch":1,"length":8,"parts":[[0,1],[1,1]]}]
 //
-// Continue fails for any difference that would move rows which were already read: fewer rows, different rows
-// under an old name, a different order, selection (a subset of rows, or row weights) or packing, or rows
-// appended to a source that has a selection.
+// Continue fails for any difference that would move rows which were already read: a different order, selection (a
+// subset of rows, or row weights) or packing, or other rows in a source that has a selection.
 //
-// Rows may be appended to an active source only between epochs. In a mixture, that source must also read its
-// files directly, rather than be packed or concatenated. Without a mixture, growth needs no new stage, since
-// epochs then don't depend on each other.
+// To grow, a source must read its files directly, rather than be packed or concatenated. A source whose files were
+// replaced gets a new ID, and so restarts (files.go). Without a mixture, new files need no new stage, since epochs
+// then don't depend on each other.
 //
 // With "streaming:auto", a new stage chooses new lanes for the new weights. A source switches to the new lanes
 // when it next reaches the end of its rows. A nested mixture never switches, because its own sources reach

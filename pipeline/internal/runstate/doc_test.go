@@ -37,7 +37,7 @@ func TestEachMixtureChangeStartsNewStage(t *testing.T) {
 		t.Errorf("web has grown by %+v", got)
 	}
 	reads, err := saved.Consumed(0, 4, EpochPosition{Epoch: 2}, 0)
-	if want := []Consumption{{Rows: 9, Passes: 1}, {Rows: 6, Passes: 1}, {Rows: 1}}; !slices.Equal(reads, want) || err != nil {
+	if want := []Consumption{{Rows: 9, Passes: 1}, {Rows: 6, Passes: 1, ID: 1}, {Rows: 1, ID: 2}}; !slices.Equal(reads, want) || err != nil {
 		t.Errorf("the run has consumed %+v with the error %v, want %+v", reads, err, want)
 	}
 }

@@ -153,6 +153,9 @@ func (r *reconciler) isReplaced(i, id int) (bool, error) {
 			return false, r.reorderedError(id, otherID)
 		}
 	}
+	if hasMoved(saved, current) {
+		change.KeepsRows = false // different datasets often have equal file names
+	}
 	accepts := acceptsAnyFiles(saved, current)
 	// If the facts of a derived source have changed, checkSourceGrowth gives the more specific error.
 	if err := CheckFileChange(saved.label(id), change, accepts && SelectsRows(r.datasets[i].Set)); err != nil {

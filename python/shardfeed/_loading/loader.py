@@ -139,7 +139,7 @@ class Loader:
         images: A shardfeed.Images, or a dict of them by column: crop, layout, dtype,
             normalization and masks. image_size, image_crop and image_flip are shorthand.
         allow_changes: Let load_state_dict go on although the mixture has other weights, another
-            length or other sources, or files were appended between epochs. With the states of all ranks, a
+            length or other sources, or the files have changed. With the states of all ranks, a
             Stream may also have another transform, another packed length, other lanes or a replaced file. Without
             them, it goes on near the right place, with a warning.
         native: Run the torchvision transforms in transform={"image": Compose(...)} in Go, with the

@@ -95,7 +95,9 @@ func (s *server) handleCall(ctx context.Context, c callConn, call Call) {
 		return
 	}
 	restore := func() {}
-	if call.Seek != nil || call.Describe { // the training loop is blocked on this call, so send warnings here
+	// After a change of files, a resumed run may have no further batch that could carry the warning.
+	resumesCountedData := call.Resume != nil && !s.table.Streams
+	if call.Seek != nil || call.Describe || resumesCountedData { // the training loop is blocked on this call, so send warnings here
 		restore = s.warnings.redirect(c.sendWarning)
 	}
 	result, isOfWrite, err := s.dispatchWriteCall(ctx, c, call)

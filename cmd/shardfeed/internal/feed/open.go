@@ -125,7 +125,7 @@ func (s *server) open(ctx context.Context, c callConn) error {
 	}
 	switch {
 	case r.Length != nil:
-		// Python reads and pads the rows itself, so omit the options that New would warn about.
+		// Python reads and pads the rows itself, so omit the options that New would reject.
 		cfg.Options = shards.Options{SkipBad: cfg.SkipBad, Skipped: cfg.Skipped, Alloc: cfg.Alloc, Warn: cfg.Warn}
 		cfg.Images = pipeline.Images{}
 		s.pipeline, err = pipeline.New(indexOnlyData{*r.Length, s.arena}, cfg)

@@ -21,6 +21,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/rows/fingerprint"
 	"github.com/shardfeed/shardfeed/shards"
 )
 
@@ -163,7 +164,7 @@ func (c *loaderClient) disconnect() {
 func TestServeSendsBatchesAndReusesBuffers(t *testing.T) {
 	c := mustOpenDataset(t, requestFields{"Path": writeShards(t, 50), "BatchSize": 8, "Order": "sequential", "Tail": "pad", "Workers": 2, "PrefetchFactor": 2, "Pad": map[string]*string{"tokens": nil}})
 	defer c.disconnect()
-	if c.table.Rows != 50 || c.table.Batches != 7 || c.table.Order != "sequential/1(50)" || len(c.table.Columns) != 2 {
+	if c.table.Rows != 50 || c.table.Batches != 7 || fingerprint.Trim(c.table.Order) != "sequential/1(50)" || len(c.table.Columns) != 2 {
 		t.Errorf("the table is %+v, want 50 rows in sequential order, 7 batches and 2 columns", c.table)
 	}
 	c.send(0, 5, 0, 2, math.MaxInt32)
