@@ -10,12 +10,14 @@ import (
 	"testing"
 
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/rows/fingerprint"
 	"github.com/shardfeed/shardfeed/pipeline"
 	"github.com/shardfeed/shardfeed/shards"
 )
 
 // Release 71d2427d ordered the columns differently if the first row of a JSON file contained nulls. Streaming such a
-// file must still produce the same cursors as that release, including their hashes.
+// file must still produce the same cursors as that release, including their hashes, apart from the
+// fingerprint of the files, which it did not store.
 func TestCursorsAreUnaffectedByNewColumnOrder(t *testing.T) {
 	want, err := os.ReadFile(filepath.Join("testdata", "71d2427d", "moved-columns.jsonl"))
 	if err != nil {
@@ -59,10 +61,14 @@ func TestCursorsAreUnaffectedByNewColumnOrder(t *testing.T) {
 			t.Fatal(err)
 		}
 		for b, err := range p.Epoch(t.Context(), 0, 0) {
-			if err == nil {
-				err = json.NewEncoder(&got).Encode(p.Cursor(b.Step))
-			}
 			if err != nil {
+				t.Fatal(err)
+			}
+			cursor := p.Cursor(b.Step)
+			if _, cursor.Order, err = fingerprint.Cut(cursor.Order); err != nil {
+				t.Fatal(err)
+			}
+			if err := json.NewEncoder(&got).Encode(cursor); err != nil {
 				t.Fatal(err)
 			}
 			break
