@@ -10,7 +10,6 @@ from typing import Any
 import numpy
 
 from .._batches.step import Step, slots
-from .._data.fingerprints import trim
 from .._feed.calls import TableInfo
 from .._options.request import Request
 from . import accelerate_checkpoints
@@ -150,7 +149,8 @@ class ActiveIteration:
         self._rows = rows - rows % world_size if tail == "drop" else rows
         self._padding = -rows % world_size if tail == "pad" else 0
         self._state = _gradient_state()
-        self._data = None if request["OwnSampler"] else (trim(table.get("order")), rows, table.get("batches"))
+        # The order includes the files' fingerprint, so fine-tuning on other files of the same length is not refused.
+        self._data = None if request["OwnSampler"] else (table.get("order"), rows, table.get("batches"))
 
     def _is_in_loop(self) -> bool:
         return self._is_entered

@@ -600,6 +600,19 @@ def check_accelerate_allows_evaluation_fine_tuning_and_rollback():
             assert len(assert_continues(train_accelerate, step, make=partial(make, range(8)), prepares=False)) == 8
 
 
+@scenario
+def check_accelerate_tells_other_files_from_a_copy():
+    def make(name):
+        return lambda: loader(name, collate_rows=lambda rows: torch.tensor([int(row["id"]) for row in rows]))
+
+    for name, first in ("old.jsonl", 100), ("copy/old.jsonl", 100), ("new.jsonl", 200):
+        Path(name).parent.mkdir(exist_ok=True)
+        Path(name).write_text("".join(f'{{"id": {first + row}}}\n' for row in ROWS))
+    whole = run_uninterrupted(train_accelerate, make=make("old.jsonl"), prepares=False)
+    assert_refuses([NO_POSITION], train_accelerate, MIDDLE, whole, make=make("copy/old.jsonl"), prepares=False)
+    assert len(assert_continues(train_accelerate, MIDDLE, make=make("new.jsonl"), prepares=False)) == 2 * STEPS
+
+
 # Switching from torchdata
 
 
