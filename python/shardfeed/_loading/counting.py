@@ -152,7 +152,9 @@ class Count:
         skips_within_saved_epoch = state["epoch"] == self.epoch and self.skip > 0
         if _should_use_saved_epoch(position, reader) and not skips_within_saved_epoch:
             return False
-        if fingerprints.mismatch(reader.calls(), state.get("order", ""), reader.table["order"]):
+        # Other files may end a Dataset's epoch early. A mixture keeps its position when its sources change.
+        is_mixture = reader.table["sources"]
+        if not is_mixture and fingerprints.mismatch(reader.calls(), state.get("order", ""), reader.table["order"]):
             return False
         # The Loader has its own `accumulation` argument, which is saved in "order". It affects how batches are formed.
         if reader.parse_order(state.get("order")).accumulation != reader.accumulation():
