@@ -12,6 +12,7 @@ A custom sampler divides the rows by itself, so there the ranks compare their fi
 
 from __future__ import annotations
 
+import json
 import os
 from collections import Counter
 from collections.abc import Generator
@@ -57,13 +58,25 @@ def check(key: str, reader: Reader) -> None:
     own = {
         "rank": rank,
         "files": files,
-        "order": order.partition(" {")[0],  # the JSON that may follow has paths, which may differ
+        "order": _without_paths(order),
         "seed": reader.request["Seed"] if is_shuffled else None,
     }
     attempt = os.environ.get("TORCHELASTIC_RESTART_COUNT", "0")  # torchrun's store outlives the ranks
     other = set_if_absent(f"loader/{attempt}/{world_size}/{key}", own) or own
     if other["rank"] != rank and (problem := _difference(own, other, reader)):
         raise ValueError(f"The ranks cannot divide the Loader's rows without repeating and missing some. {problem}")
+
+
+def _without_paths(order: str) -> str:
+    """Remove the names of directories and files from the "order" of a state, since each rank may read its own copy."""
+    name, separator, text = order.partition(' {"')
+    if not separator:
+        return order.partition("; the sources ")[0]
+    history = json.loads(separator + text)
+    for source in history["sources"]:
+        for key in "path", "paths", "listing":
+            source.pop(key, None)
+    return f"{name} {json.dumps(history)}"
 
 
 def _difference(own: dict[str, Any], other: dict[str, Any], reader: Reader) -> str:

@@ -10,7 +10,7 @@ import torch.distributed as dist
 from torch.utils.data import DistributedSampler, SequentialSampler, WeightedRandomSampler
 
 from common import fork_ranks
-from shardfeed import DataLoader, Loader, Stream
+from shardfeed import DataLoader, Dataset, Loader, Stream, concat, mix
 
 
 class SeededByRank:
@@ -64,7 +64,8 @@ def check_numbered_batches(cls, rank):
     weighted = WeightedRandomSampler([1.0] * 96, 96)
     for sampler in SeededByRank(rank), weighted:
         *_, report = numbered(cls, sampler)
-        assert report.startswith("error: batches() yields the same rows on ranks"), report
+        # Either rank may be the one that raises, and the other may warn.
+        assert "error: batches() yields the same rows on ranks" in report, report
 
     for first, second, report in (
         numbered(cls, weighted, seed=1 + rank),
@@ -115,6 +116,11 @@ def check_loader_settings(rank):
         report = read(data)[2]
         assert "Give the Loader the same files" in report, report
     assert "Give the Loader the same data" in read(range(24 + rank))[2]
+
+    own_split, _ = Dataset(copy).split(0.5, seed=rank)
+    assert "Give the Loader the same data" in read(mix({"a": own_split, "b": Dataset(copy)}, [1, 1]))[2]
+    for data in concat([Dataset(copy), Dataset(copy)]), mix({"a": Dataset(copy), "b": Dataset(copy)}, [1, 1]):
+        assert not read(data)[2], "the names of the copies do not matter"
 
     if rank == 0:  # a Loader on one rank neither waits nor displaces the later ones
         assert len(list(Loader(range(8), 4, seed=9, num_workers=0))) == 1
