@@ -112,7 +112,7 @@ class Count:
         batches_since_run_start = max(0, self._requested_offset(epoch_length) + self.shift)
         self.epoch += 1
         self.skip = 0
-        return split_by_epoch(epoch=0, first=batches_since_run_start, remaining=remaining, epoch_length=epoch_length)
+        return split_by_epoch(batches_since_run_start, remaining, reader)
 
     def _requested_offset(self, epoch_length: int) -> int:
         """Return the position at which the framework asked to resume, in batches since the start of the run."""
@@ -138,8 +138,7 @@ class Count:
         # The requested position is unreliable, so resume at the saved one.
         if not self._try_load(state, position, reader):
             return 0  # with no saved position either, fall back on the requested one
-        epoch, batch, _ = position.start(reader)  # the saved position, converted to the current batch size
-        return int(epoch * epoch_length + batch - requested)
+        return next_offset(position, reader) - requested
 
     def _can_trust_requested_position(self, checkpoint: dict[str, Any], position: Position, reader: Reader) -> bool:
         """Report whether the position at which Trainer or Accelerate asks to resume can be used as is.
@@ -210,18 +209,32 @@ def checkpoint_record(
     return {"state": position.state(reader), "batches": batches, "accumulation": program_accumulation, "shift": shift}
 
 
-def split_by_epoch(epoch: int, first: int, remaining: int, epoch_length: int) -> list[tuple[int, range]]:
-    """Split `remaining` consecutive batches, starting at batch `first` of an epoch, into (epoch, batches) pairs.
+def next_offset(position: Position, reader: Reader) -> int:
+    """Return where the Loader's next iteration starts, in batches since the start of the run."""
+    epoch, batch, _ = position.start(reader)
+    return int(epoch * reader.table["batches"] + _missing_batches(epoch, reader) + batch)
 
-    For example, (0, 80, 50, 100) becomes [(0, range(80, 100)), (1, range(0, 30))]. first may exceed epoch_length.
+
+def _missing_batches(epoch: int, reader: Reader) -> int:
+    """Return how many batches an epoch lacks because it finishes on the old files, after others were added.
+
+    Offsets count those batches as if they had come first, so that the shift is the same in all later epochs.
     """
-    start = epoch * epoch_length + first
+    return int(reader.table["batches"] - reader.table_of(epoch)["batches"])
+
+
+def split_by_epoch(offset: int, remaining: int, reader: Reader) -> list[tuple[int, range]]:
+    """Split `remaining` consecutive batches into (epoch, batches) pairs. `offset` counts from the start of the run.
+
+    With 100 batches per epoch, 50 batches from offset 80 become [(0, range(80, 100)), (1, range(0, 30))].
+    """
     pairs = []
     while remaining:
-        epoch, offset = divmod(start, epoch_length)
-        batches = range(offset, min(offset + remaining, epoch_length))
+        epoch, first = divmod(offset, reader.table["batches"])
+        first = max(0, first - _missing_batches(epoch, reader))
+        batches = range(first, min(first + remaining, reader.table_of(epoch)["batches"]))
         pairs.append((epoch, batches))
-        start += len(batches)
+        offset = (epoch + 1) * reader.table["batches"]
         remaining -= len(batches)
     return pairs
 

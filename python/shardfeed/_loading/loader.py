@@ -421,7 +421,7 @@ class Loader:
             epoch, batches = parts.pop(0)
             shift = count.shift
             position.move_to(epoch, batches.start, reader)
-            limit = len(batches) if batches.stop < reader.table["batches"] else None
+            limit = len(batches) if batches.stop < reader.table_of(epoch)["batches"] else None
             with closing(self._followed_pass(gpu)) as whole:
                 for batch in first_batches(whole, limit):
                     if type(batch) is Interruption:
@@ -433,7 +433,7 @@ class Loader:
                     yield batch
                     del batch
                     if count.shift != shift:  # the loop has called skip
-                        parts = counting.split_by_epoch(*position.start(reader)[:2], left, reader.table["batches"])
+                        parts = counting.split_by_epoch(counting.next_offset(position, reader), left, reader)
                         break
 
     def _followed_pass(self, gpu: Optional[int]) -> Generator[Any, None, None]:

@@ -149,6 +149,41 @@ def lightning_resumes_with_changed_mixture():
     check_mixture_changes(train_with_lightning)
 
 
+def check_resumes_after_added_files(train):
+    """Add files in the middle of the second epoch, and then resume several times without another change."""
+
+    def open_days(count):
+        Path(f"days-{count}").mkdir(exist_ok=True)
+        for day in range(count):
+            Path(f"days-{count}/{day}.csv").write_text("id\n" + "".join(f"{8 * day + row}\n" for row in range(8)))
+        return Loader(f"days-{count}", 2, allow_changes=True)
+
+    for days, ends in (3, [11, 16, 17, 24, 40]), (5, [18, 21, 45]):
+        before, after = open_days(2), open_days(days)
+        want = take(before, 10)
+        after.load_state_dict(before.state_dict())
+        want += take(after, ends[-1] - 10)
+        seen = train(open_days(2), 0, 10)
+        for end in ends:
+            seen += train(open_days(days), len(seen), end)
+            assert seen == want[:end], (train.__name__, days, end)
+
+
+@scenario
+def trainer_resumes_repeatedly_after_added_files():
+    check_resumes_after_added_files(train_with_trainer)
+
+
+@scenario
+def accelerate_resumes_repeatedly_after_added_files():
+    check_resumes_after_added_files(train_with_accelerate)
+
+
+@scenario
+def lightning_resumes_repeatedly_after_added_files():
+    check_resumes_after_added_files(train_with_lightning)
+
+
 @scenario
 def lightning_resumes_changed_mixture_at_epoch_end():
     for then in FIRST, LONGER, SHORTER:
@@ -304,6 +339,9 @@ def check_one_rank(rank, world):
     skip_first_batches_uses_saved_epoch()
     trainer_resumes_with_different_global_batch_size()
     raises_if_set_epoch_conflicts_with_loaded_state()
+    trainer_resumes_repeatedly_after_added_files()
+    accelerate_resumes_repeatedly_after_added_files()
+    lightning_resumes_repeatedly_after_added_files()
     shutil.rmtree("trainer")
     train_with_trainer(make_loader(FIRST, order="streaming:auto"), 0, 2)
     train_with_accelerate(make_loader(FIRST, order="streaming:auto"), 0, 2)
