@@ -53,6 +53,7 @@ _FABRIC_ADVICE = (
     "Put a shardfeed.DataLoader or Loader into the state that you pass to fabric.save and fabric.load. "
     + _REMOVE_SKIPPING_ADVICE
 )
+_SET_EPOCH_ADVICE = " To continue from this checkpoint, call set_epoch with the number of each epoch before it starts."
 
 PROGRESS_KEY = "shardfeed_progress"  # the key of the Progress in a Fabric or Lightning checkpoint
 _MAX_ORDERS = 8  # limits Progress.first_orders; a loader that lost its position repeats the first order
@@ -412,9 +413,10 @@ def _check_repeated_order(resume: _Resume, loader_stats: LoaderTimes) -> _Proble
     repeats_an_epoch = not iteration.epoch if resume.saved is None else _first_orders.count(iteration.order) == 1
     if not repeats_an_epoch:
         return _Problem()
+    can_set_epoch = resume.has_custom_loop and iteration.epoch is not None
     return _Problem(
         "Training has resumed without the loader's position, so the shuffle order of an earlier epoch may be "
-        f"repeated. {resume.advice}",
+        f"repeated. {resume.advice}{_SET_EPOCH_ADVICE if can_set_epoch else ''}",
         _would_have_reshuffled(resume, loader_stats),
     )
 

@@ -84,6 +84,23 @@ class Count:
         self._accumulation = program_accumulation  # the gradient accumulation steps set in Trainer or Accelerate
         self._file = file  # the file that saved was read from
 
+    def infer_epoch(self, position: Position, reader: Reader) -> None:
+        """Take the requested epoch from the checkpoint, if the program skips batches but never calls set_epoch.
+
+        The skip must lead to the saved position. Any other count may be a mistake, which _check_not_behind reports.
+        """
+        saved = self.saved
+        if saved is None or not self.asked or position.was_epoch_set() or needs_saved_state(reader):
+            return
+        state, epoch_length = saved["state"], reader.table["batches"]
+        if not epoch_length or not is_same_run(state, position, reader):
+            return
+        saved_offset = state["epoch"] * epoch_length + state["batch"] - saved["shift"]
+        epoch, prefetched = divmod(saved_offset - self.skip, epoch_length)
+        leads_to_saved_position = prefetched <= (_READ_AHEAD if self.skip else 0)
+        if leads_to_saved_position and self._can_trust_requested_position(saved, position, reader):
+            self.epoch = max(self.epoch, epoch)
+
     def is_resuming(self, position: Position, reader: Reader) -> bool:
         """Report whether the next iteration resumes the saved run, rather than starting an evaluation or a new run."""
         user_has_jumped = self.skipped != 0

@@ -405,6 +405,7 @@ class Loader:
         """Yield what a program that has resumed by its own count takes for the rest of an epoch."""
         self._locate()
         position, reader = self._position, self._reader
+        count.infer_epoch(position, reader)
         if not count.is_resuming(position, reader):
             self._count = None
             if count.asked:

@@ -449,6 +449,8 @@ def check_accelerate_resume_between_epochs():
             [EARLIER_ORDER, "register_for_checkpointing"], train_accelerate, BETWEEN, make=make, prepares=False
         )
         assert_exact(train_accelerate, BETWEEN, make=make, registers=True)
+    whole = assert_refuses([EARLIER_ORDER, "call set_epoch"], train_accelerate, BETWEEN, make=loader)
+    assert_exact(train_accelerate, BETWEEN, whole, make=loader, sets_epoch=True)
 
 
 def remove_progress(folder):

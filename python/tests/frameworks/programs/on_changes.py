@@ -312,6 +312,18 @@ def skipping_zero_batches_starts_next_epoch():
 
 
 @scenario
+def skip_first_batches_resumes_later_epoch_without_set_epoch():
+    want = take(Loader("a", 10), 24)  # 6 batches per epoch
+    for steps, prefetched in (6, 0), (8, 0), (12, 0), (15, 1), (17, 1):
+        first, second = Loader("a", 10), Loader("a", 10)
+        take(first, steps + prefetched)
+        make_accelerator(first).save_state("later")
+        make_accelerator(second).load_state("later")
+        seen = [batch["id"].tolist() for batch in skip_first_batches(second, steps % 6)]
+        assert seen + take(second, 6) == want[steps : steps // 6 * 6 + 12], (steps, prefetched)
+
+
+@scenario
 def load_state_dict_invalidates_resumed_iterator():
     first, second = Loader("a", 4), Loader("a", 4)
     take(first, 3)
@@ -330,6 +342,7 @@ def check_one_rank(rank, world):
     lightning_resumes_after_estimating_step_count()
     load_state_does_not_affect_evaluation_loader()
     skipping_zero_batches_starts_next_epoch()
+    skip_first_batches_resumes_later_epoch_without_set_epoch()
     load_state_dict_invalidates_resumed_iterator()
     resume_works_without_loader_state_file()
     lightning_default_checkpoint_restores_loader()
