@@ -1,5 +1,6 @@
 """Small utilities that the rest of the package builds on. They know nothing about loaders or datasets.
 
+call_stack.py    identifies the user's calling line and for loop
 devices.py       inspects torch's devices without initializing CUDA
 forks.py         resets locks and other state in a forked child
 frames.py        sends messages and file descriptors over a Unix socket

@@ -9,6 +9,7 @@ from typing import Any
 
 import numpy
 
+from .._base.call_stack import BatchRequest
 from .._batches.step import Step, slots
 from .._feed.calls import TableInfo
 from .._options.request import Request
@@ -138,7 +139,7 @@ class ActiveIteration:
     step: Step  # the step of the most recently yielded batch
     end_of_dataloader = False  # true at the last batch, so that Accelerator.accumulate syncs the gradients
     remainder = 0  # the number of padding rows for Accelerate to drop; remove_padding has already dropped them
-    _is_entered = False
+    _first_request: BatchRequest | None = None  # None unless the iteration is running
 
     def __init__(self, request: Request, table: TableInfo, world_size: int) -> None:
         """Initialize from the options sent to the reader process (`request`) and its response (`table`)."""
@@ -153,7 +154,7 @@ class ActiveIteration:
         self._data = None if request["OwnSampler"] else (table.get("order"), rows, table.get("batches"))
 
     def _is_in_loop(self) -> bool:
-        return self._is_entered
+        return self._first_request is not None and not self._first_request.has_left_loop()
 
     def _describe_sampling(self) -> Sampling | None:
         if self._data is None:
@@ -161,12 +162,12 @@ class ActiveIteration:
         return Sampling(zlib.crc32(repr(self._data).encode()), is_standard=True, reshuffles=True)
 
     def __enter__(self) -> None:
-        self._is_entered = True
+        self._first_request = BatchRequest.current()
         if self._state is not None:
             self._state._add_dataloader(self)
 
     def __exit__(self, *error: object) -> None:
-        self._is_entered = False
+        self._first_request = None
         if self._state is not None and self._state.initialized:
             self._state._remove_dataloader(self)
 

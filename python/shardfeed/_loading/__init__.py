@@ -91,7 +91,6 @@ numbered.py      implements Loader.batches, which needs no position
 saving.py        builds a state dict
 file_checks.py   adds the fingerprint of the files to a state dict
 marks.py         records in a state dict what the training loop was doing
-call_stack.py    identifies the user's calling line
 resuming.py      finds the batch at which a state dict resumes
 steps.py         validates steps, and computes the positions that seed their samples
 errors.py        turns a failure of the user's code into an exception

@@ -20,13 +20,13 @@ from contextlib import closing
 from hashlib import blake2b
 from typing import Any
 
+from .._base.call_stack import calling_lines
 from .._batches.step import Step
 from .._data import fingerprints
 from .._running import detection
 from .._running.gathering import set_if_absent
 from .._running.numbered.sharding import ShardingCheck
 from .._running.stats import Times
-from .call_stack import calling_lines
 from .reader import Reader
 from .sampler import OwnSampler
 

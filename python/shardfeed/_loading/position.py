@@ -34,6 +34,7 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 from typing import Any, NamedTuple, Optional
 
+from .._base.call_stack import calling_lines
 from .._base.forks import cached_property
 from .._base.peeks import is_several_steps
 from .._base.warning import ResumeWarning, refuse_resume, warn
@@ -45,7 +46,6 @@ from .._running.detection import is_evaluating
 from .._running.lifetime import OLD_ITERATOR
 from .._running.save_check import Expect, SaveCheck
 from .bookmarks import add_own_flag
-from .call_stack import calling_lines
 from .file_checks import accept_fingerprint, with_fingerprint
 from .marks import Marks
 from .reader import Reader, has_streams, is_endless
@@ -85,7 +85,7 @@ class _FirstIteration(NamedTuple):
     """The first iteration after load_state_dict, with the fields to restore if that iteration was only a peek."""
 
     progress: IterationProgress
-    calling_lines: list[str]
+    calling_lines: tuple[str, ...]
     loaded: State
     epoch: int
     last_set_epoch: int | None
@@ -497,7 +497,7 @@ class Position:
         has_batches_left = not is_endless(reader) and not (step is not None and step.last)
         if self._loaded:
             is_reading = self._marks.is_open or (self.skipper is not None and self.skipper.is_running)
-        elif self._progress is not None and (self._progress.is_running or self._progress.was_cut_off):
+        elif self._progress is not None and (self._progress.iteration._is_in_loop() or self._progress.was_cut_off):
             is_reading = True
         else:  # `back` may rewind into an iteration that has run to its end, or to the loaded state
             is_reading = back > 0 and (self.step is None or (step is None and self._marks.is_open))

@@ -120,6 +120,21 @@ def test_later_epoch_only_warns_if_saved_after_break(make, options):
 
 
 @with_and_without_workers
+def test_loop_has_ended_after_break_even_if_a_variable_keeps_its_iterator(options):
+    loader = distributed(**options)
+    progress_bar = enumerate(loader, 1)
+    for step, _ in progress_bar:
+        if step == 2:
+            inside_loop = loader.state_dict()
+            break
+    after_loop = loader.state_dict()
+    with pytest.raises(ValueError, match="rest of epoch 0 is skipped"):
+        train(loaded(distributed(), inside_loop), [1])
+    with pytest.warns(ResumeWarning, match="end_epoch=True"):
+        assert train(loaded(distributed(), after_loop), [1]) == train(distributed(), [1])
+
+
+@with_and_without_workers
 def test_later_epoch_is_right_after_last_batch_of_iterable_dataset(options):
     state = save_inside_loop(iterable(**options), 4)
     assert train(loaded(iterable(**options), state), [1]) == train(iterable(), [1])

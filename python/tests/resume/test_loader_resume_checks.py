@@ -105,6 +105,19 @@ def test_later_epoch_is_accepted_if_the_saved_one_was_finished_or_left(make):
         assert run_epochs(restored(make, state), 1, 2) == run_epochs(make(), 1, 2)
 
 
+def test_loop_has_ended_after_break_even_if_a_variable_keeps_its_iterator(make):
+    loader = make()
+    progress_bar = enumerate(loader, 1)
+    for step, _ in progress_bar:
+        if step == 2:
+            inside_loop = loader.state_dict()
+            break
+    after_loop = loader.state_dict()
+    with pytest.raises(ValueError, match="would be lost"):
+        run_epochs(restored(make, inside_loop), 1, 2)
+    assert run_epochs(restored(make, after_loop), 1, 2) == run_epochs(make(), 1, 2)
+
+
 def test_rollback_may_omit_the_rest_of_the_epoch(make):
     loader = make()
     loader.load_state_dict(save_inside_loop(loader, 0, 2))

@@ -149,7 +149,7 @@ class Record:
     left: bool = False  # whether the training loop broke out of the iteration early
     # The epoch that Accelerate or Fabric passed to set_epoch, if the sampler has no `epoch` attribute.
     framework_epoch: int | None = None
-    was_open: bool = False  # whether the program still had the iterator when it saved, as it does inside the loop
+    was_open: bool = False  # whether the state was saved inside the loop, or while the program kept the iterator
     follows_peek: bool = False  # whether the program peeked at a batch between an earlier epoch and this one
     unsaved: str = ""  # why resuming from this record would be wrong, and what to do
     # If the reason is a sampler's state_dict, its checksum. That shows whether the program has restored it by itself.

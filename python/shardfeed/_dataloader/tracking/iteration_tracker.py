@@ -12,7 +12,7 @@ from __future__ import annotations
 import sys
 import weakref
 from collections.abc import Callable
-from typing import NamedTuple
+from typing import Any, NamedTuple, cast
 
 from ..._base.peeks import is_peek, is_several_steps
 from ..state.record import Progress, Record
@@ -127,8 +127,8 @@ class IterationTracker:
             self._previous = None
 
     def is_open(self, loader: object) -> bool:
-        """Report whether the program can still continue the current iteration over `loader`."""
-        return is_held_by_program(self.iterator, loader)
+        """Report whether the program is still in the loop of the current iteration over `loader`."""
+        return is_held_by_program(self.iterator, loader) and not cast(Any, self.iterator())._has_left_loop()
 
     def has_taken_one_step(self, began_at: int) -> bool:
         """Report whether the current iteration, begun at batch `began_at`, has delivered one step and not ended."""
