@@ -39,7 +39,7 @@ from .._base.forks import cached_property
 from .._base.peeks import is_several_steps
 from .._base.warning import ResumeWarning, refuse_resume, warn
 from .._batches.step import Step
-from .._data.fingerprints import trim
+from .._data.fingerprints import split, trim
 from .._frameworks import ActiveIteration
 from .._options.checks import integer
 from .._running.detection import is_evaluating
@@ -99,6 +99,7 @@ class Position:
     _named = False  # whether set_epoch was called
     has_skipped = False  # whether skip was called
     _marks = Marks()  # those of the loaded state
+    _predates_marks = False  # whether the loaded state is known to be from a release before v0.13.0
     _saved_epoch = 0  # the epoch of the loaded state
     _is_rollback = False  # whether the Loader was already used for training when the state was loaded
     _is_epoch_from_framework = False  # whether a framework's hook has chosen the epoch, which needs no check
@@ -229,11 +230,13 @@ class Position:
             f'{"repeated" if epoch < saved_epoch else "lost"}. Start the training loop at state["epoch"].'
         )
         way_out = f'To start epoch {epoch} on purpose, load {{**state, "epoch": {epoch}, "batch": 0}}.'
-        if self._repeats_an_epoch():
+        # Only the marks show whether the saved run iterated several times for each epoch that it set.
+        may_count_differently = self._predates_marks and loaded["batch"] == 0
+        if self._repeats_an_epoch() and not may_count_differently:
             refuse_resume(f"{cause} {way_out}")
         elif self._leaves_open_epoch(reader):
             refuse_resume(f"{cause} If the loop leaves epochs early, save state_dict(end_epoch=True). {way_out}")
-        elif self._may_have_miscounted(reader):
+        elif self._repeats_an_epoch() or self._may_have_miscounted(reader):
             warn(
                 "The Loader will not resume from the saved position: the loaded state was saved in epoch "
                 f'{saved_epoch}, but set_epoch({epoch}) was called. Start the training loop at state["epoch"] instead '
@@ -621,6 +624,7 @@ class Position:
         other.has_skipped = self.has_skipped
         other._marks = self._marks_for(state, reader, back=0)
         other._saved_epoch, other._last_chosen_epoch = self._saved_epoch, self._last_chosen_epoch
+        other._predates_marks = self._predates_marks
         other._is_newly_loaded = self._is_newly_loaded
         other._copied = not self.has_pending_seek()  # a state from load_state_dict counts as such in the copy too
         other._named = self._named and bool(self._loaded)
@@ -643,6 +647,7 @@ class Position:
         is_rollback = self._has_trained or (self._progress is not None and self._progress.batches_delivered > 1)
         loaded = self._set_loaded_state(state, reader)
         self._marks, self._saved_epoch, self._is_rollback = marks, loaded["epoch"], is_rollback
+        self._predates_marks = bool(split(reader.table["order"])[0]) and not split(str(state.get("order")))[0]
         self._last_chosen_epoch = marks.set_epoch
         self._is_epoch_from_framework = False
         self.numbered_batches = 0

@@ -134,6 +134,16 @@ def test_program_may_iterate_twice_in_each_epoch(make):
         run_epochs(restored(make, state), 0, 2)
 
 
+def test_earlier_epoch_only_warns_with_a_state_of_an_earlier_release(path):
+    make = partial(KINDS["files"], path)
+    # v0.12.0 saved this after set_epoch(0) and two iterations.
+    state = {"epoch": 2, "batch": 0, "global_batch": 4, "order": "keyed/1(24)", "seed": 0, "tail": "pad"}
+    with pytest.warns(ResumeWarning, match="saved in epoch 2, but set_epoch"):
+        assert run_epochs(restored(make, state), 1, 2) == run_epochs(make(), 1, 2)
+    with pytest.raises(ValueError, match="would be repeated"):
+        run_epochs(restored(make, {**state, "batch": 2}), 1, 2)
+
+
 def test_program_may_always_set_the_same_epoch(path):
     make = partial(KINDS["files"], path)
     loader = make()
