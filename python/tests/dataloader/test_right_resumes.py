@@ -11,7 +11,14 @@ import pytest
 
 torch = pytest.importorskip("torch")
 
-from torch.utils.data import ConcatDataset, DistributedSampler, IterableDataset, Subset, random_split
+from torch.utils.data import (
+    ConcatDataset,
+    DistributedSampler,
+    IterableDataset,
+    Subset,
+    SubsetRandomSampler,
+    random_split,
+)
 
 import shardfeed
 from shardfeed import AllRanks, DataLoader, ResumeWarning, StatefulDataLoader
@@ -406,6 +413,18 @@ def test_next_epoch_may_have_new_files_unless_they_are_split():
     state = save_after_epoch(shuffled(Subset(Files(), range(12))))
     with pytest.raises(ValueError, match="different file names"):
         iter(loaded(shuffled(Subset(Files(numbers=range(4, 20)), range(12))), state))
+
+
+def test_next_epoch_may_have_another_file_order_unless_rows_are_held_out():
+    backwards = range(15, -1, -1)
+    state = save_after_epoch(shuffled(Files()))
+    assert sorted(rows(loaded(shuffled(Files(numbers=backwards)), state))) == list(range(16))
+    for make in (
+        lambda files: shuffled(Subset(files, range(12))),
+        lambda files: DataLoader(files, 4, sampler=SubsetRandomSampler(range(12))),
+    ):
+        with pytest.raises(ValueError, match="same file names in a different order"):
+            iter(loaded(make(Files(numbers=backwards)), save_after_epoch(make(Files()))))
 
 
 @pytest.mark.parametrize("wrap", [WRAPPERS["plain"], Wrapper], ids=["plain", "wrapped"])

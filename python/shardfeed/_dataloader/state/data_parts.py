@@ -80,15 +80,18 @@ class DataHistory:
         return parts
 
 
-def find_changes(saved: Mapping[str, DataPart], dataset: UserDataset) -> Iterator[Change]:
-    """Yield a Change for each part of `dataset` that has its saved length, but other contents."""
+def find_changes(saved: Mapping[str, DataPart], dataset: UserDataset, samples_all_rows: bool) -> Iterator[Change]:
+    """Yield a Change for each part of `dataset` that has its saved length, but other contents.
+
+    `samples_all_rows` means that the sampler is known to hold out no rows.
+    """
     for found in _find_parts(dataset):
         old = saved.get(found.where)
         if old is not None and old.length == dataset_length(found.value):
-            yield from _compare(old, found)
+            yield from _compare(old, found, is_read_in_full=samples_all_rows and old.length == dataset_length(dataset))
 
 
-def _compare(old: DataPart, found: _Found) -> Iterator[Change]:
+def _compare(old: DataPart, found: _Found, is_read_in_full: bool) -> Iterator[Change]:
     changed = "The Dataset has changed since the state was saved:"
     new = _describe(found)
     is_dataset = isinstance(found.value, Dataset)
@@ -109,7 +112,7 @@ def _compare(old: DataPart, found: _Found) -> Iterator[Change]:
         yield Change(
             f"{changed} {found.where} has the same file names in a different order. Use the order of the saved run. "
             "Sort the results of os.listdir and glob, since their order differs between machines.",
-            may_be_new_data=False,
+            may_be_new_data and is_read_in_full,  # otherwise a different part of the list is now held out
         )
     elif found.has_all_rows:  # any other list may have nothing to do with the rows
         yield Change(f"{changed} {found.where} has different file names. Resume with the same files.", may_be_new_data)

@@ -23,7 +23,7 @@ from ..._base.warning import ResumeWarning, refuse_resume, warn
 from ..state import data_parts
 from ..state.dataset_state import DatasetState
 from ..state.fingerprint import LOW_BITS, checksums_match, dataset_checksum
-from ..state.rank_sharding import Order
+from ..state.rank_sharding import Order, has_only_known_samplers
 from ..state.record import Mark, Record, Share
 from ..state.sampler_stack import SamplerStack
 from ..state.sampler_states import checksum, pickled_checksum
@@ -71,15 +71,16 @@ def check_complete(saved: Record, samplers: SamplerStack) -> None:
 def check_data(saved: Record, record: Record, samplers: SamplerStack, at_load: AtLoad, starts_next_epoch: bool) -> None:
     """Raise ValueError if a map-style Dataset has its saved length, but other files or another split.
 
-    A new epoch may have new files. It may also have a new split or file order, if the program evidently chooses those
-    for each epoch.
+    A new epoch may have new files, or the same ones in another order, unless that changes which rows are held out. It
+    may also have a new split, if the program evidently chooses one for each epoch.
     """
     # Each rank may have its own files or Subset, and a different world size then divides them differently.
     is_sharded = any(share is not None and share.ranks > 1 for share in (saved.share, record.share))
     is_comparable = saved.rank == record.rank and (saved.world_size == record.world_size or is_sharded)
     if not saved.data_parts or not is_comparable:
         return
-    changes = list(data_parts.find_changes(saved.data_parts, samplers.dataset))
+    samples_all_rows = has_only_known_samplers(samplers, record.world_size)
+    changes = list(data_parts.find_changes(saved.data_parts, samplers.dataset, samples_all_rows))
     if not starts_next_epoch:
         # A difference in the structure has its own error, once the sampler has been replayed.
         if changes and checksums_match(saved.data, dataset_checksum(samplers.dataset)):
