@@ -48,7 +48,7 @@ func newZeroBatch[T bool | uint8 | float32](step batch.Step) (*batch.Batch, erro
 	return batch.From(step, batch.Values("x", make([]T, 2*n), 2), batch.Values("target", make([]float32, n)))
 }
 
-// Dropout warns if it repeats its masks.
+// Dropout would log a warning if it repeated its masks, so the log must be empty.
 func TestDropoutMasksDoNotRepeat(t *testing.T) {
 	eachTwice := func(step batch.Step) (*batch.Batch, error) {
 		return newZeroBatch[float32](batch.Step{Samples: []int{step.Index / 2}})
