@@ -77,12 +77,12 @@ class ShardingCheck:
         if len(self._drawn) < _MIN_ROWS:
             return
         self.is_done = True
-        # Publish both checksums before reporting anything, since a later rank may match either.
         same_content = None if None in self._contents else self._ranks_with_same(self._contents)
-        same_dataset = self._ranks_with_same(_summarize_dataset(self._dataset))
         if same_content and self._is_numbered:
             raise ValueError(f"batches() yields the same rows on {same_content}. {_FIXES}")
-        if (ranks := same_content or same_dataset) and self._times not in _warned:
+        # A rank that has found a match must not claim the second checksum, or the other rank would report it too.
+        ranks = same_content or self._ranks_with_same(_summarize_dataset(self._dataset))
+        if ranks and self._times not in _warned:
             _warned.add(self._times)
             warn(f"The sampler appears to yield the same rows on {ranks}. {_FIXES}")
 
