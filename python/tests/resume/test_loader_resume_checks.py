@@ -124,6 +124,14 @@ def test_rollback_may_omit_the_rest_of_the_epoch(make):
     assert run_epochs(loader, 1, 2) == run_epochs(make(), 1, 2)
 
 
+def test_later_epoch_only_warns_after_a_skip(path):
+    make = partial(KINDS["files"], path)
+    loader = restored(make, save_inside_loop(make(), 0, 2))
+    loader.skip(1)
+    with pytest.warns(ResumeWarning, match="will not resume from the saved position"):
+        assert run_epochs(loader, 1, 2) == run_epochs(make(), 1, 2)
+
+
 def test_program_may_iterate_twice_in_each_epoch(make):
     saving = make()
     run_epochs(saving, 0, 1)
