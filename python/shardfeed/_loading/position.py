@@ -446,7 +446,8 @@ class Position:
         outer, progress.outer = progress.outer, None
         progress.is_running = False
         progress.was_cut_off = reader.lifetime.closed
-        self._has_trained = self._has_trained or is_several_steps(progress.batches_delivered)
+        # This may run while Python exits, when imported functions such as is_several_steps are already gone.
+        self._has_trained = self._has_trained or progress.batches_delivered > 1
         if outer is None or not outer.is_running:
             return
         if is_endless(reader):  # an endless Stream never yields a batch twice
