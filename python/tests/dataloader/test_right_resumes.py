@@ -171,6 +171,15 @@ def test_loaders_that_never_set_the_epoch_resume_after_their_first_one():
     assert type(resumed[0].sampler.epoch) is int
 
 
+@pytest.mark.filterwarnings("error::shardfeed.ResumeWarning")
+def test_validation_loader_that_never_sets_the_epoch_resumes_without_a_warning():
+    def make():
+        return DataLoader(range(16), 4, sampler=DistributedSampler(range(16), 1, 0, shuffle=False))
+
+    with torch.no_grad():
+        assert rows(loaded(make(), save_after_epoch(make()))) == rows(make())
+
+
 # Peeks after load_state_dict.
 
 

@@ -54,7 +54,7 @@ def check_next_epoch(saved: Record, samplers: SamplerStack, was_epoch_set: bool,
         return
     # A program that never calls set_epoch stays at its first epoch, with or without a resume.
     sets_epochs = was_epoch_set or len(saved.openings) > 1
-    if sets_epochs or not saved.left:
+    if sets_epochs or (is_training and not saved.left):
         report(
             f"The state was saved at the end of epoch {saved.epoch}, but the sampler is still set to that epoch, so "
             f"the epoch will be repeated. {advice}",
