@@ -68,6 +68,8 @@ func (saved Source) Mismatch(current Source) string {
 		return ""
 	case saved.files != current.files:
 		return fmt.Sprintf("the number of files is %d instead of %d", current.files, saved.files)
+	case saved.sizes != current.sizes && saved.rows != current.rows:
+		return fmt.Sprintf("the sizes of the files differ, and their length has changed from %d to %d rows", saved.rows, current.rows)
 	case saved.sizes != current.sizes:
 		return "the sizes of the files differ"
 	case saved.contents != "" && current.contents != "":
