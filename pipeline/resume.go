@@ -166,7 +166,11 @@ func (r resumer) checkChanges(changes, fileChanges []string) error {
 	if len(changes) == 0 {
 		return nil
 	}
-	return fault.Optionf("%s; to resume with these changes, set Config.AllowChanges", strings.Join(changes, "; "))
+	advice := "to resume with these changes, set Config.AllowChanges"
+	if hasOneSource := len(r.savedFiles.Sources) == 1; hasOneSource && r.savedFiles.Mismatch(r.initialPlan.files) != "" {
+		advice += "; for an exact resume, restore the original files"
+	}
+	return fault.Optionf("%s; %s", strings.Join(changes, "; "), advice)
 }
 
 // finishResume converts the checkpoint cursor c for use with the new sampling plan p, and moves it to the given

@@ -104,9 +104,8 @@ def test_resume_fails_until_missing_file_is_restored(data, order):
     state = loader.state_dict()
     rest = [batch["text"] for batch in batches]
     os.rename(data / "10.jsonl", "moved")
-    assert "changed from 20 to 10 rows; use the same files" in error_message(
-        ValueError, make_loader(data, order=order).load_state_dict, state
-    )
+    message = error_message(ValueError, make_loader(data, order=order).load_state_dict, state)
+    assert "the number of files is 1 instead of 2" in message and "restore the original files" in message
     os.rename("moved", data / "10.jsonl")
     resumed = make_loader(data, order=order)
     resumed.load_state_dict(state)

@@ -126,7 +126,7 @@ def test_files_can_be_appended_between_epochs(tmp_path, inside_loop):
     read_batch_ids(first, 5 if inside_loop else None)
     read_batch_ids(part)
     write_parquet_files(tmp_path / "d", 60, 1)
-    with pytest.raises(ValueError, match="has grown by 20 rows.* allow_changes"):
+    with pytest.raises(ValueError, match="number of files is 4 instead of 3.* allow_changes"):
         make_loader(tmp_path / "d", state=first.state_dict())
     second = make_loader(tmp_path / "d", state=first.state_dict(), allow_changes=True)
     assert not inside_loop or read_batch_ids(second) == []  # this iteration only finishes the saved epoch

@@ -145,7 +145,7 @@ def test_state_dict_warns_while_iterating_epoch_method(kind, path):
 
 
 @pytest.mark.filterwarnings("error::UserWarning")
-def test_rolling_stateful_dataset_back_to_start_warns():
+def test_stateful_dataset_rolls_back_to_start():
     class Counting(IterableDataset):
         given = 0
 
@@ -164,5 +164,5 @@ def test_rolling_stateful_dataset_back_to_start_warns():
     unstarted = loader.state_dict()
     loader.load_state_dict(unstarted)
     next(iter(loader))
-    with pytest.warns(UserWarning, match="before the loader's first iteration"):
-        loader.load_state_dict(unstarted)
+    loader.load_state_dict(unstarted)
+    assert next(iter(loader)).tolist() == [1, 2]

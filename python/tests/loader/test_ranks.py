@@ -104,7 +104,7 @@ def test_unpickled_loader_raises_if_data_changed(table, tmp_path):
     saved = pickle.dumps(make(tmp_path / "data"))
     (tmp_path / "data").unlink()
     (tmp_path / "data").symlink_to(table(10))
-    with pytest.raises(ValueError, match="does not match the current run"):
+    with pytest.raises(ValueError, match="changed from 100 to 10 rows"):
         read_batches(pickle.loads(saved))
 
 
