@@ -2,6 +2,7 @@ package shards
 
 import (
 	"context"
+	"io"
 	"iter"
 	"path"
 	"path/filepath"
@@ -31,7 +32,16 @@ func newFingerprintListing(ctx context.Context, found *discover.Found) *fingerpr
 	listing.File = func(i int) (string, int64) { return files[i].Name, files[i].Size }
 	// On a mounted bucket, each excerpt would start a download of many megabytes.
 	if len(files) > 0 && !isRemote(found) && !source.MountOf(ctx, files[0].Name).Bucket {
-		listing.Open = func(i int) (fingerprint.File, error) { return source.Open(ctx, files[i]) }
+		listing.Hash = func(i int, kind string, hash func(io.ReaderAt) ([]byte, error)) ([]byte, error) {
+			return source.CachedIfMounted(ctx, kind, files[i], func() ([]byte, error) {
+				file, err := source.Open(ctx, files[i])
+				if err != nil {
+					return nil, err
+				}
+				defer file.Close()
+				return hash(file)
+			})
+		}
 	}
 	return listing
 }

@@ -5,6 +5,7 @@ import (
 	"encoding/binary"
 	"fmt"
 	"hash"
+	"io"
 	"path"
 	"strings"
 )
@@ -18,8 +19,9 @@ type Listing struct {
 	File func(i int) (name string, size int64)
 	// Stem returns a file name without its extension and compression suffix.
 	Stem func(name string) string
-	// Open opens file i. It is nil if reading would take a request, as for remote files and the files of an index.
-	Open func(i int) (File, error)
+	// Hash opens file i, and returns the result of hash. On a network mount, it may return the result that it has cached
+	// for the same kind and file. It is nil for remote files and the files of an index, which are not read.
+	Hash func(i int, kind string, hash func(io.ReaderAt) ([]byte, error)) ([]byte, error)
 }
 
 // Dataset is the fingerprint of an open source. It can also compare a part of the source's files with a saved

@@ -5,6 +5,7 @@ import (
 	"context"
 	"crypto/sha256"
 	"encoding/binary"
+	"fmt"
 	"io"
 	"slices"
 
@@ -20,19 +21,13 @@ const (
 	maxBytesRead = 1 << 20 // divided equally among the files that are read
 )
 
-// File is an open local file.
-type File interface {
-	io.ReaderAt
-	io.Closer
-}
-
 // hashExcerpts returns a hash of excerpts of the first n files, or "" if they cannot be read.
 func (d Dataset) hashExcerpts(n int) string {
-	if slices.ContainsFunc(d.listings, func(l *Listing) bool { return l.Open == nil }) {
+	if slices.ContainsFunc(d.listings, func(l *Listing) bool { return l.Hash == nil }) {
 		return ""
 	}
 	sums := make([][]byte, min(n, maxFilesRead))
-	// The reads run concurrently, since each takes a round trip on a network file system. Listing.Open has the context.
+	// The reads run concurrently, since each takes a round trip on a network file system. Listing.Hash has the context.
 	err := parallel.For(context.Background(), len(sums), len(sums), func(_ context.Context, k int) (err error) {
 		listing, i := d.locate(int(int64(k) * int64(n-1) / int64(max(1, len(sums)-1))))
 		sums[k], err = listing.hashFile(i, maxBytesRead/int64(len(sums)))
@@ -64,11 +59,10 @@ func (l *Listing) hashFile(i int, limit int64) ([]byte, error) {
 	if size == 0 { // includes pipes, which can be read only once
 		return nil, nil
 	}
-	file, err := l.Open(i)
-	if err != nil {
-		return nil, err
-	}
-	defer file.Close()
+	return l.Hash(i, fmt.Sprint("excerpts of ", limit), func(file io.ReaderAt) ([]byte, error) { return hashContents(file, size, limit) })
+}
+
+func hashContents(file io.ReaderAt, size, limit int64) ([]byte, error) {
 	start, err := skipVolatileHeader(file, size)
 	if err != nil {
 		return nil, err
@@ -90,7 +84,7 @@ func (l *Listing) hashFile(i int, limit int64) ([]byte, error) {
 
 // skipVolatileHeader returns the length of a header that can differ between two files with the same rows, or 0. Such
 // files are common when each machine of a job prepares the data itself.
-func skipVolatileHeader(file File, size int64) (int64, error) {
+func skipVolatileHeader(file io.ReaderAt, size int64) (int64, error) {
 	head := make([]byte, 8)
 	if size < int64(len(head)) {
 		return 0, nil

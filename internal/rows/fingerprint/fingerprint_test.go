@@ -26,14 +26,14 @@ func (f countingFile) ReadAt(b []byte, offset int64) (int, error) {
 	return f.ReaderAt.ReadAt(b, offset)
 }
 
-func (countingFile) Close() error { return nil }
-
 func listingOf(files []file, bytesRead *atomic.Int64) *Listing {
 	return &Listing{
 		Len:  len(files),
 		File: func(i int) (string, int64) { return files[i].name, int64(len(files[i].contents)) },
 		Stem: func(name string) string { return strings.TrimSuffix(name, path.Ext(name)) },
-		Open: func(i int) (File, error) { return countingFile{strings.NewReader(files[i].contents), bytesRead}, nil },
+		Hash: func(i int, _ string, hash func(io.ReaderAt) ([]byte, error)) ([]byte, error) {
+			return hash(countingFile{strings.NewReader(files[i].contents), bytesRead})
+		},
 	}
 }
 
@@ -44,7 +44,7 @@ func local(files ...file) Dataset {
 
 func remote(files ...file) Dataset {
 	listing := listingOf(files, nil)
-	listing.Open = nil
+	listing.Hash = nil
 	return New([]*Listing{listing}, len(files), nil, nil)
 }
 
@@ -127,7 +127,7 @@ func TestCostDoesNotGrowWithFiles(t *testing.T) {
 
 func TestUnreadableFileLeavesNamesAndWarns(t *testing.T) {
 	listing := listingOf([]file{{"a", "one"}}, nil)
-	listing.Open = func(int) (File, error) { return nil, syscall.EIO }
+	listing.Hash = func(int, string, func(io.ReaderAt) ([]byte, error)) ([]byte, error) { return nil, syscall.EIO }
 	warning := ""
 	d := New([]*Listing{listing}, 1, nil, func(text string) { warning = text })
 	if d.Mismatch(local(file{"a", "one"}).Source) != "" || d.Mismatch(local(file{"b", "one"}).Source) == "" || warning == "" {

@@ -81,7 +81,7 @@ def test_inexact_resume_warns_or_raises_in_strict_mode(tmp_path, monkeypatch, ca
 def test_moved_data_resumes_in_strict_mode(tmp_path, monkeypatch):
     monkeypatch.setenv("SHARDFEED_STRICT_RESUME", "1")
     old, new = (Stream(write_jsonl_files(tmp_path / name, [200] * 4), lanes=2) for name in ("old", "new"))
-    with load(old) as whole, load(new) as loader, pytest.warns(UserWarning, match="was moved"):
+    with load(old) as whole, load(new) as loader, does_not_warn():
         loader.load_state_dict(state_after_three_steps(old))
         assert take(loader, 1) == take(whole, 4)[3:]
 

@@ -24,12 +24,17 @@ func Head(ctx context.Context, f File, read func() ([]byte, error)) ([]byte, err
 		name := headFileName(f.Name, fmt.Sprint(f.Size), f.Version())
 		return loadOrRead(ctx, name, listingsPath(ctx, name), writeCacheFile, read)
 	}
+	return CachedIfMounted(ctx, "head", f, read)
+}
+
+// CachedIfMounted calls read for a file on a local disk, and [CachedMetadata] for a file on a network mount.
+func CachedIfMounted(ctx context.Context, kind string, f File, read func() ([]byte, error)) ([]byte, error) {
 	requests := inflight.FromContext(ctx)
 	info, err := requests.Stat(ctx, f.Name)
 	if err != nil || !requests.Mount(info).Remote {
 		return read()
 	}
-	return CachedMetadata(ctx, "head", f.Name, requests.Mount(info), storage.VersionOf(info), read)
+	return CachedMetadata(ctx, kind, f.Name, requests.Mount(info), storage.VersionOf(info), read)
 }
 
 // CachedMetadata returns bytes that are needed to open a mounted file, such as its header, and calls read only once
