@@ -331,3 +331,18 @@ func TestSamplerResumesFromPipelineCursor(t *testing.T) {
 		t.Errorf("Resume = %+v, %v, want step 3", at, err)
 	}
 }
+
+// Releases before v0.13.0 stored a hash of the files of named sources in the JSON, and only warned if it changed.
+func TestReleasedHashOfFilesIsStillCompared(t *testing.T) {
+	web, moved := newSourceDir(t, "web", 0, 20), newSourceDir(t, "moved", 0, 20)
+	moved.name = web.name
+	_, cursors := runSteps(t, mixNamed(0, web.withWeight(1)), pipeline.Config{}, sampler.Cursor{}, 1)
+	released := withoutFingerprint(cursors[0])
+	released.Order = strings.Replace(released.Order, `"facts"`, `"files":{"count":1,"hash":"0123456789ab"},"facts"`, 1)
+	d := newDailyFiles(t, 0)
+	cfg := d.allowing(pipeline.Config{})
+	cfg.AllowChanges = false
+	runSteps(t, mixNamed(0, web.withWeight(1)), cfg, released, 1)
+	d.checkWarned("resuming on the assumption that they contain the same rows")
+	checkErrorContains(t, resumeError(t, mixNamed(0, moved.withWeight(1)), cfg, released), "refers to different files")
+}
