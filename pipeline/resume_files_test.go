@@ -346,3 +346,16 @@ func TestReleasedHashOfFilesIsStillCompared(t *testing.T) {
 	d.checkWarned("resuming on the assumption that they contain the same rows")
 	checkErrorContains(t, resumeError(t, mixNamed(0, moved.withWeight(1)), cfg, released), "refers to different files")
 }
+
+// The ranks and the runs of a results.Write job compare the options of their tables, which packing reopens.
+func TestPackedTableHasSameOptionsInEveryRun(t *testing.T) {
+	packed, seen := writeDocuments(t, 1, 5).Pack(pipeline.Packing{Length: 16}), map[string]bool{}
+	for range 100 {
+		p := openDataset(t, packed, pipeline.Config{})
+		seen[p.Table().Origin().Options] = true
+		p.Close()
+	}
+	if len(seen) != 1 {
+		t.Errorf("the table has been opened with these options, want only one set: %v", seen)
+	}
+}

@@ -136,7 +136,7 @@ func (t *sourceTable) openLists(columns ...string) (Table, error) {
 	}
 	opts := t.optionsForColumns(columns)
 	// A row may lack the columns in t.fillValues, because packing substitutes their fill values.
-	opts.Optional = slices.AppendSeq(slices.Clone(opts.Optional), maps.Keys(t.fillValues))
+	opts.Optional = slices.Concat(opts.Optional, slices.Sorted(maps.Keys(t.fillValues)))
 	if slices.ContainsFunc(columns, t.keepsColumn) {
 		// In a column of Packing.Keep, a null marks a document without values. Filling it with 0 would hide that.
 		opts.Nulls = true
