@@ -196,6 +196,12 @@ func (o Options) withDefaults() Options {
 	if o.Warn == nil {
 		o.Warn = func(message string) { slog.Warn(message) }
 	}
+	warn := o.Warn
+	o.Warn = func(message string) {
+		if _, isCorrection := format.CutCorrection(message); !isCorrection {
+			warn(message)
+		}
+	}
 	o.Warn = format.LimitMixedSplits(o.Warn, o.Split == "all" || o.Split == discover.EveryFile)
 	if o.Unread == nil {
 		o.Unread = func(string) {}
@@ -219,7 +225,7 @@ func (o Options) cacheOptionsFor(found *discover.Found) cache.Options {
 	opts := o.cacheOptions()
 	opts.Counts = found.Counts
 	opts.Format.Classes, opts.Format.EveryIndex = found.Classes, o.Split == discover.EveryFile
-	opts.Format.Required = found.Required
+	opts.Format.Required, opts.Format.Choice = found.Required, found.Choice
 	opts.Format.ImageNames = o.ImageNames && found.Index == nil && (found.Shards != nil || found.Format != nil && found.Format.RichTypes)
 	if found.Format != nil && found.Format.Takes&format.TakesCSV != 0 && o.hasUntrimmedColumnName() {
 		opts.Format.CSV = map[string]string{"skipinitialspace": "false"}

@@ -76,6 +76,10 @@ func VerifyWith(path string, opts Options, decode func(image []byte) error, repo
 			break
 		}
 		v := verifySubset(ctx, redact.Path(path), found, opts.cacheOptionsFor(found).Format, decode, record)
+		for _, doubt := range found.Doubts {
+			v.Bad++
+			report(newFileProblem(redact.Path(path), doubt))
+		}
 		listed := 0
 		for _, rows := range found.Counts {
 			listed += rows

@@ -177,7 +177,8 @@ func newDataset(ctx context.Context, in input, opts Options, plan *format.Plan) 
 	if err != nil {
 		return nil, fmt.Errorf("shards: %w", err)
 	}
-	d.optionsKey = scanlog.Key(fmt.Sprint(cachedir.Version), identityOf(in.format.Name, shared, ipcfile.Whole{}, plan, sourceDir), string(planJSON)+companions)
+	d.optionsKey = scanlog.Key(fmt.Sprint(cachedir.Version), identityOf(in.format.Name, shared, ipcfile.Whole{}, plan, sourceDir),
+		string(planJSON)+companions+opts.Format.Choice.CacheKey(in.format))
 	if required := opts.Format.Required; required != nil {
 		d.optionsKey = scanlog.Key(d.optionsKey, format.Wanted(required).String())
 	}

@@ -35,7 +35,7 @@ func Identity(r mapped.Reader) string {
 
 // identityOf returns a hash of the format name, the source directory, and the options that affect the decoded rows.
 func identityOf(formatName string, opts Options, whole ipcfile.Whole, plan *format.Plan, sourceDir string) string {
-	opts.Format.Wanted, opts.Format.Required = nil, nil
+	opts.Format.Wanted, opts.Format.Required, opts.Format.Choice = nil, nil, format.Choice{}
 	var values []string
 	for field, value := range reflect.ValueOf(opts.Format).Fields() {
 		if slices.Contains(alwaysHashedOptions, field.Name) {

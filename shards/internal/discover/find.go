@@ -65,6 +65,10 @@ type Found struct {
 	// Lost lists the files that the path refers to but that do not exist. Each counts as one bad row, so Lost is
 	// empty unless SkipBad is set.
 	Lost []Lost
+	// Choice settles the doubts that arise when the files are read.
+	Choice format.Choice
+	// Doubts contains the errors for which the files would be refused. It is set only if Options.Verifying is.
+	Doubts []error
 	// Numbering contains the warnings about missing or stale numbered shards, to be stored in an index.
 	Numbering []string
 	// Warnings contains the other warnings about the choice of files that an index must repeat.
@@ -164,7 +168,10 @@ func (s *search) find(ctx context.Context, allConfigs bool) (all []*Found, err e
 		}
 	}
 	s.reportUnread(ctx, all)
-	return all, nil
+	if len(all) == 0 {
+		return nil, nil
+	}
+	return all, s.settleDoubts(all[0])
 }
 
 // splitsOfConfig groups the files of c by split. It uses the splits declared in the dataset card, if any, and
@@ -205,6 +212,7 @@ func (s *search) findInConfig(ctx context.Context, c config, seen map[string]boo
 	}
 	d := s.common
 	d.Files, d.Manifests.FullDirs = chosen, map[string]bool{}
+	d.Choice = s.newChoice(splits, chosen)
 	allSelected := len(chosen) == len(s.files)
 	if s.Format.Format != "" {
 		chosen = s.excludeAuxiliaryMatches(chosen)

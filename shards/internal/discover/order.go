@@ -18,11 +18,7 @@ func isDigit[C byte | rune](c C) bool { return '0' <= c && c <= '9' }
 // warnNonNumericOrder warns if the alphabetical order of files differs from their numeric order, as when 10.csv
 // precedes 2.csv.
 func warnNonNumericOrder(ctx context.Context, files []source.File) {
-	names := make([]string, len(files))
-	for i, f := range files {
-		names[i] = f.Name
-	}
-	if a, b := findMisorderedPair(names); a != "" {
+	if a, b := findMisorderedPair(namesOf(files)); a != "" {
 		format.Warn(ctx, fmt.Sprintf("files are read in alphabetical order, so %s comes before %s; "+
 			"for numeric order, pad the numbers with zeros", a, b))
 	}

@@ -12,7 +12,7 @@ func (r *Rows) Skip(ctx context.Context, mode Mode, err error) error {
 	if mode.Skip == nil || !ok {
 		return err
 	}
-	if errors.Is(err, ErrType) || errors.Is(err, ErrRestOfFile) { // skipping the row would not help
+	if errors.Is(err, ErrType) || errors.Is(err, ErrRestOfFile) || errors.Is(err, ErrDoubt) { // skipping the row would not help
 		return err
 	}
 	if onSkip, ok := ctx.Value(skippedKey{}).(func(*RowError)); ok {

@@ -122,7 +122,9 @@ var alwaysDescribedOptions = strings.Fields(`Tokens TokenType Documents EndOfTex
 // that earlier releases lack must be omitted unless it is set.
 func (j *Job) describeOptions() string {
 	var fields []string
-	for field, value := range reflect.ValueOf(j.Options.Format).Fields() {
+	options := j.Options.Format
+	options.Choice = format.Choice{} // it has no effect on the rows
+	for field, value := range reflect.ValueOf(options).Fields() {
 		if slices.Contains(alwaysDescribedOptions, field.Name) || !value.IsZero() {
 			fields = append(fields, stabletext.Sprintf("%s:%#v", field.Name, value))
 		}

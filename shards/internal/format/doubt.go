@@ -1,0 +1,79 @@
+package format
+
+import (
+	"errors"
+	"fmt"
+	"strings"
+
+	"github.com/shardfeed/shardfeed/internal/base/fault"
+)
+
+// A Doubt is a reason to believe that the selected files are not the dataset that the user means. For example, shards
+// are missing, a file is a copy of another, or test data lies among the training data. It is never about the
+// corrupt contents of a file.
+type Doubt struct {
+	Cause string   // what is wrong, as a clause that begins with the path that it concerns
+	Files []string // the files in question, of which the error names a few
+	// Advice says how to get the right rows, other than by reading exactly the selected files. If MayBeHeldOut is
+	// set, it says how to read the training files alone.
+	Advice       string
+	MayBeHeldOut bool // whether the selected files may mix training data with validation or test data
+	InArchive    bool // whether the files are members of an archive, so that naming the archive settles nothing
+}
+
+// A Choice records how definitely the user has selected a dataset's files. The zero value settles no doubt.
+type Choice struct {
+	EveryFile  bool // Options.Split is "*", or the files come from an index
+	AllSplits  bool // Options.Split is "all"
+	NamedFiles bool // the path lists every file by name
+	// HasLog indicates that the files belong to a table with a log, whose deleted rows Options.Split "*" would read.
+	HasLog bool
+	// ExactPath returns a path that selects the same files with Options.Split "*". It is nil if the dataset's own
+	// path does, which is not the case if that path also contains other splits.
+	ExactPath func() string
+}
+
+// ErrDoubt is wrapped by the errors of [Choice.Check]. Options.SkipBad never skips such an error.
+var ErrDoubt = errors.New("the selected files may not be the intended dataset")
+
+// Check returns the error for d, or nil if the user has said that exactly these files are meant.
+func (c Choice) Check(d Doubt) error {
+	if c.EveryFile || c.NamedFiles && !d.InArchive || c.AllSplits && d.MayBeHeldOut {
+		return nil
+	}
+	cause := d.Cause
+	if len(d.Files) > 0 {
+		const maxNamed = 3
+		named := d.Files[:min(len(d.Files), maxNamed)]
+		cause += " (" + SummarizeNames(strings.Join(named, ", "), 1+len(d.Files)-len(named)) + ")"
+	}
+	return fault.Option("Options.Split", Mark(errors.New(cause+"; "+d.Advice+c.adviseExactFiles(d)), ErrDoubt))
+}
+
+// adviseExactFiles returns the last clause of the error for d, which says how to read exactly the selected files.
+func (c Choice) adviseExactFiles(d Doubt) string {
+	condition := "; to read exactly these files anyway, "
+	if d.MayBeHeldOut {
+		condition = "; if these are not held-out data, "
+	}
+	if c.HasLog {
+		return condition + "list them in braces"
+	}
+	way := `set Options.Split to "*"`
+	if c.ExactPath != nil {
+		way = fmt.Sprintf(`open '%s' instead, and %s`, c.ExactPath(), way)
+	}
+	if !d.InArchive {
+		way += ", or list the files in braces"
+	}
+	return condition + way
+}
+
+// CacheKey returns the part of a cache key that depends on c. A reader raises the doubts about an archive's members, so
+// rows that were decoded with such a doubt settled must not be reused without that.
+func (c Choice) CacheKey(f *Format) string {
+	if hasMembers := f.Archive || f.ArchiveClasses != nil; !hasMembers {
+		return ""
+	}
+	return fmt.Sprint(c.EveryFile, c.AllSplits)
+}
