@@ -1,8 +1,7 @@
 // Package clutter recognizes the files and directories that operating systems, editors and cloud drives leave among a
-// dataset's files. Directories, zip archives and tar archives all use its table to decide what to warn about.
+// dataset's files. Directories, zip archives and tar archives all use its table to decide what to skip.
 //
-// The table does not decide what is read. Skipping one more name would change the rows of datasets that open today,
-// and with them the meaning of saved positions.
+// A new name in the table changes the rows of datasets that contain it, and with them the meaning of saved positions.
 package clutter
 
 import (
@@ -44,12 +43,19 @@ type Match struct {
 	Kind Kind
 }
 
-// Find returns the outermost element of a slash-separated path that is clutter.
+// IsSkipped reports whether the match is left out of a dataset silently. A placeholder is not, because it stands for
+// missing data.
+func (m Match) IsSkipped() bool { return m.Kind != "" && m.Kind != Placeholder }
+
+// Find returns the outermost element of a slash-separated path that is clutter. The path of a directory must end in a
+// slash.
 func Find(rel string) Match {
-	for name := range strings.SplitSeq(rel, "/") {
-		if kind := kindOf(name); kind != "" {
+	for rel != "" {
+		name, rest, isDir := strings.Cut(rel, "/")
+		if kind := kindOf(name, isDir); kind != "" {
 			return Match{name, kind}
 		}
+		rel = rest
 	}
 	return Match{}
 }
@@ -99,8 +105,8 @@ func indexRules() (byFirst, byLast *[64][]rule) {
 // slot maps a byte to an index below 64 that is the same for both cases of a letter.
 func slot(c byte) byte { return c&0x1f | c&0x40>>1 }
 
-func kindOf(name string) Kind {
-	if name == "" {
+func kindOf(name string, isDir bool) Kind {
+	if name == "" || isDir && name[len(name)-1] == '~' { // editors back up only files, and "~" is a class in datasets of characters
 		return ""
 	}
 	for _, rules := range [...][]rule{rulesByFirst[slot(name[0])], rulesByLast[slot(name[len(name)-1])]} {

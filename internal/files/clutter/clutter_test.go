@@ -13,6 +13,9 @@ func TestEveryNameMatchesInAnyCaseAndPlace(t *testing.T) {
 			name := strings.Replace(pattern, "*", "a.jpg", 1)
 			for _, name := range []string{name, strings.ToUpper(name), strings.ToLower(name)} {
 				for _, rel := range []string{name, "cat/" + name, "./" + name + "/1.jpg"} {
+					if pattern == "*~" && strings.HasSuffix(rel, "/1.jpg") {
+						continue // only files are backups
+					}
 					if got, want := Find(rel), (Match{name, kind}); got != want {
 						t.Errorf("Find(%q) = %+v, want %+v", rel, got, want)
 					}
@@ -23,7 +26,7 @@ func TestEveryNameMatchesInAnyCaseAndPlace(t *testing.T) {
 }
 
 func TestOrdinaryNamesDoNotMatch(t *testing.T) {
-	for _, rel := range []string{"", ".", "trash/1.jpg", "recycle/1.jpg", "thumbs/up.jpg", "Icon.png", "a~1.jpg", "_MG_1.jpg", ".icloud", "readme/1.txt"} {
+	for _, rel := range []string{"", ".", "trash/1.jpg", "recycle/1.jpg", "thumbs/up.jpg", "Icon.png", "a~1.jpg", "_MG_1.jpg", ".icloud", "readme/1.txt", "~/1.png"} {
 		if got := Find(rel); got != (Match{}) {
 			t.Errorf("Find(%q) = %+v, want no match", rel, got)
 		}

@@ -242,7 +242,7 @@ func (s *search) findInConfig(ctx context.Context, c config, seen map[string]boo
 	if hasWarned := s.warnNestedCopy(ctx, f, d.Files); !hasWarned { // both may find the same directory
 		s.warnSecondCopy(ctx, f, d.Files)
 	}
-	s.warnClutter(ctx, f, d.Files)
+	s.noteSkippedClutter(ctx, c, f, d.Files)
 	d.Numbering = s.checkNumbering(c, f, d.Files)
 	s.emitNumberingWarnings(ctx, d.Numbering)
 	if !s.Verifying {

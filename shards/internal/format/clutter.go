@@ -24,4 +24,6 @@ func ClutterWarning(first string, count int, m clutter.Match, differsUnpacked bo
 }
 
 // IsSkippedInDirectory reports whether a directory's file at the relative path rel is never read.
-func IsSkippedInDirectory(rel string) bool { return source.IsHidden(rel) || IsAuxiliary(rel) }
+func IsSkippedInDirectory(rel string) bool {
+	return source.IsHidden(rel) || IsAuxiliary(rel) || clutter.Find(rel).IsSkipped()
+}

@@ -81,7 +81,6 @@ func IsAuxiliary(name string) bool {
 var auxiliaryNames = []string{
 	"columns.json", "config.json", "dataset_dict.json", "dataset_info.json", "dataset_infos.json", "state.json",
 	"LICENSE", "LICENSE.txt", "README.md", "README.txt", "requirements.txt",
-	"Thumbs.db", "desktop.ini", // created by Windows
 }
 
 // BareName returns the last element of a path in lower case, without a compression suffix or a shard number such as
