@@ -21,6 +21,7 @@ type resumer struct {
 	*openedDataset
 	initialPlan *samplingPlan     // the plan for a run that starts from the beginning
 	savedFiles  fingerprint.Files // the fingerprint in the cursor
+	correction  string            // says why an earlier release has saved the cursor for other rows, or is ""
 	isMidStep   bool              // whether the cursor is between two batches of an optimizer step
 }
 
@@ -36,6 +37,7 @@ func (r resumer) resume(c sampler.Cursor) (next *samplingPlan, at sampler.Cursor
 		return nil, c, err
 	}
 	r.savedFiles, r.isMidStep = saved.files, saved.extraBatches > 0
+	r.correction = fingerprint.OutdatedBy(c.Order, r.set.Corrections())
 	if saved.files.IsKnown() && saved.files.Selection != r.initialPlan.files.Selection {
 		return nil, c, r.addCompatibilityHint(fault.Optionf("sampler: Config.Select lists different rows than when the state was saved; " +
 			"restore the original selection, or start a new epoch without the saved state"))
@@ -135,6 +137,8 @@ func (r resumer) resumeAtStepBoundary(c sampler.Cursor) (*samplingPlan, sampler.
 	switch {
 	case c == sampler.Cursor{}: // a new run
 		return r.initialPlan, c, nil
+	case r.correction != "":
+		return r.resumeOnCorrectedRows(c)
 	case r.set.HasStreams():
 		return r.resumeWithStreams(c)
 	}

@@ -115,6 +115,7 @@ func WriteIndex(path, file string, opts IndexOptions) (complete bool, err error)
 	warnIfModTimeUnknown(o.Context, found, o.Warn)
 	defer source.TrimCache(o.Context, o.CacheSize)
 	defer o.useBucketCopies(path, found, forIndex)()
+	job.Corrections = o.corrections.list()
 	r := o.retypeOptions()
 	inheritTrainingCategories(r.Categories, path, o)
 	job.Format = found.Format

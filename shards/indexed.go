@@ -137,19 +137,3 @@ func (o Options) findIndexConflict(x *index.Index) (name string, stored any) {
 
 // conflicts reports whether the option value given is set (nonzero) and differs from stored.
 func conflicts[T comparable](given, stored T) bool { return given != *new(T) && given != stored }
-
-// verifyIndex reads every data file listed in the index x, and checks that it matches the index.
-func verifyIndex(ctx context.Context, path string, x *index.Index, opts Options, decode func([]byte) error, report func(Problem)) (Verified, error) {
-	o, err := cacheOptionsForIndex(path, x, opts, retype.Options{})
-	if err != nil {
-		return Verified{}, err
-	}
-	opts.warnAboutIndexOptions(ctx, path, x)
-	ctx, parts, err := cache.IndexedParts(ctx, path, x, o)
-	if err != nil {
-		return Verified{}, err
-	}
-	v := newVerifier(len(x.Files.Names), report)
-	v.verifyParts(ctx, x.Located.Dir(), parts, decode)
-	return v.Verified, nil
-}

@@ -98,6 +98,7 @@ func Open(path string, opts Options) (*Table, error) {
 	t.setTraits(path, found, given)
 	t.checkNestedFill(path, given.withDefaults())
 	t.traits.HasUnknownTime = hasUnknownTime
+	t.traits.Corrections = opts.corrections.list()
 	t.traits.Files = newFingerprintListing(opts.Context, found)
 	hasClasses := slices.ContainsFunc(t.columns, func(c Column) bool { return len(c.Classes) > 0 })
 	t.byClass = hasClasses && found.Format != nil && found.Format.ImageFolder
@@ -129,6 +130,7 @@ const (
 
 func findFilesFor(path string, opts *Options, mode openMode) (*discover.Found, error) {
 	*opts = opts.withDefaults() // first, because the caller needs the context to clean up after an error
+	opts.logCorrections()
 	if opts.Timeout < 0 {
 		return nil, fault.Optionf("shards: invalid Options.Timeout %v: must not be negative", opts.Timeout)
 	}

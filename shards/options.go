@@ -175,6 +175,8 @@ type Options struct {
 	// Warn receives warnings for the user, for example about files that are not read. It may be called
 	// concurrently until the table is closed. The default is slog.Warn.
 	Warn func(string)
+
+	corrections *correctionLog // set while a dataset is being opened
 }
 
 // Progress reports how much of a dataset has been decoded.

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"slices"
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/files/resultdir"
@@ -142,6 +143,8 @@ func (in *inputFingerprint) describeChange(saved inputFingerprint) string {
 		return "the model or other settings differ (results.Config.Fingerprint or pipeline.Config.Select)"
 	case saved.Options != "" && in.Options != saved.Options:
 		return "the reading options differ (shards.Options such as MaxLength, or pipeline.Config.Images)"
+	case saved.Options == "" && slices.ContainsFunc(in.tables, isCorrected):
+		return "shardfeed v0.12.0 or earlier began the job, and read wrong rows or labels from the input"
 	case contentsDiffer(in.Contents, saved.Contents):
 		return "a file was modified"
 	case !hasContents && in.Stamp != saved.Stamp:
@@ -149,6 +152,8 @@ func (in *inputFingerprint) describeChange(saved inputFingerprint) string {
 	}
 	return ""
 }
+
+func isCorrected(t *shards.Table) bool { return t.Traits().Corrections != nil }
 
 // cursorAfter returns the position of data after the given step. It omits the pipeline's fingerprint of the files,
 // because inputFingerprint covers all their contents.

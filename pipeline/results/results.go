@@ -18,6 +18,7 @@ import (
 	"time"
 
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/rows/fingerprint"
 	"github.com/shardfeed/shardfeed/pipeline"
 	"github.com/shardfeed/shardfeed/sampler"
 )
@@ -131,6 +132,9 @@ func (j *job) resume(ctx context.Context) (doneSteps int, err error) {
 	cursors, err := exchange(ctx, j.Group, saved, err)
 	if err != nil {
 		return 0, err
+	}
+	if cursors[0] != (sampler.Cursor{}) { // j.open has compared the input
+		cursors[0].Order = fingerprint.Unknown + cursors[0].Order
 	}
 	epoch, doneSteps, err := j.data.Resume(cursors[0])
 	if err != nil {

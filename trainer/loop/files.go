@@ -9,15 +9,24 @@ import (
 	"github.com/shardfeed/shardfeed/trainer"
 )
 
+// tableTraits returns the traits of data if it is a shards.Table, and otherwise the zero value.
+func tableTraits(data Data) traits.Traits {
+	table, ok := data.(interface{ Traits() traits.Traits })
+	if _, isPipeline := data.(pipeline); !ok || isPipeline {
+		return traits.Traits{}
+	}
+	return table.Traits()
+}
+
 // tableFiles returns the fingerprint of data's files if data is a shards.Table, and otherwise the zero value. A
 // pipeline has the fingerprint in its cursors instead.
 func (r *Run) tableFiles(data Data) fingerprint.Files {
-	table, ok := data.(interface{ Traits() traits.Traits })
-	if _, isPipeline := data.(pipeline); !ok || isPipeline || table.Traits().Files == nil {
+	listing := tableTraits(data).Files
+	if listing == nil {
 		return fingerprint.Files{}
 	}
 	warn := func(message string) { r.Log.Warn(message) }
-	files := fingerprint.New([]*fingerprint.Listing{table.Traits().Files}, data.Len(), nil, warn)
+	files := fingerprint.New([]*fingerprint.Listing{listing}, data.Len(), nil, warn)
 	return fingerprint.Files{Sources: []fingerprint.Source{files.Source}}
 }
 

@@ -56,8 +56,9 @@ func FindStart(dir string, order sampler.Distributed) (Start, error) {
 
 // samplerResumer implements Resumer using only a sampler, for datasets that are not pipelines.
 type samplerResumer struct {
-	order sampler.Distributed
-	files fingerprint.Files // known only for a shards.Table
+	order       sampler.Distributed
+	files       fingerprint.Files // known only for a shards.Table
+	corrections []string          // see traits.Traits
 }
 
 func (p samplerResumer) Sampler() sampler.Distributed { return p.order }
@@ -74,6 +75,9 @@ func (p samplerResumer) Resume(saved sampler.Cursor) (epoch, skip int, err error
 	if mismatch := savedFiles.Source(0).Mismatch(p.files.Source(0)); mismatch != "" {
 		return 0, 0, fmt.Errorf("the files of Run.Data have changed since the checkpoint was saved (%s); "+
 			"restore the original files, or open the new ones as a pipeline with Config.AllowChanges", mismatch)
+	}
+	if correction := fingerprint.OutdatedBy(saved.Order, p.corrections); correction != "" {
+		return 0, 0, fmt.Errorf("%s; to continue on the corrected dataset, open it as a pipeline with Config.AllowChanges", correction)
 	}
 	at, err := p.order.Resume(saved)
 	return at.Epoch, at.Step, err
@@ -96,7 +100,7 @@ func FindStartOf(dir string, data Resumer) (Start, error) {
 func (r *Run) findStart() (Start, error) {
 	data, ok := r.Data.(Resumer)
 	if _, isPipeline := r.Data.(pipeline); !ok || !isPipeline {
-		data = samplerResumer{r.Order, r.tableFiles(r.Data)}
+		data = samplerResumer{r.Order, r.tableFiles(r.Data), tableTraits(r.Data).Corrections}
 	}
 	start, err := findStart(r.Checkpoint, data, r.DropLast)
 	r.Order = data.Sampler()

@@ -17,7 +17,7 @@ import (
 
 // Version is the version of the cache format. Increment it when a change affects how all file formats are decoded or
 // stored. For a change to a single format, increment its format.Format.Version instead.
-const Version = 16
+const Version = 17
 
 const (
 	originName      = "source.json"

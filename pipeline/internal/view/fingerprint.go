@@ -34,6 +34,15 @@ func (s *Set) Fingerprint() fingerprint.Dataset {
 	return s.fingerprint
 }
 
+// Corrections returns the Traits.Corrections of all tables and streams of the set.
+func (s *Set) Corrections() (all []string) {
+	for _, t := range s.tables() {
+		all = append(all, t.fileTraits().Corrections...)
+	}
+	slices.Sort(all)
+	return slices.Compact(all)
+}
+
 // HasOnlyFiles reports whether all tables of the set are files, so that its fingerprint covers all rows.
 func (s *Set) HasOnlyFiles() bool { return len(s.Tables()) == len(s.tables()) }
 

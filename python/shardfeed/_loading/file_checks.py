@@ -36,7 +36,7 @@ def accept_fingerprint(state: State, reader: Reader) -> State:
     process, _ = torch_rank_and_size() or (saved_process, 1)
     # With allow_changes, processes that read the same files must all react to a change.
     if saved_process not in (None, process) and not reader.request.get("AllowChanges"):
-        fingerprint = ""
+        fingerprint = fingerprints.UNKNOWN
     if not reader.request["OwnSampler"]:
         return {**state, "order": fingerprint + rest}
     if fingerprints.mismatch(reader.calls(), fingerprint, reader.table["order"]):

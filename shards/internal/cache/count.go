@@ -27,9 +27,8 @@ type chunkCount struct {
 	Nested  bool    `json:",omitempty"` // whether a JSON object or null was seen; see format.Mode.Nested
 	// PartColumns holds the scan log key of each part's schema. It is nil if all parts have the same schema.
 	PartColumns []string `json:",omitempty"`
-	// Mismatches holds warnings about files that disagree with their headers or indexes. They are shown whenever the
-	// dataset is opened, even if this chunk is never loaded.
-	Mismatches []string `json:",omitempty"`
+	// Warnings holds the warnings that are repeated whenever the dataset is opened, even if this chunk is never loaded.
+	Warnings []string `json:",omitempty"`
 
 	types []format.Column
 }
@@ -227,7 +226,7 @@ func (s *scan) countInto(ctx context.Context, i int, dir string, rows *atomic.In
 		c.Bad++
 	}
 	c.Shards, c.Nested = d.Shards, s.sawNested.Load()
-	c.Mismatches = format.Mismatches(d.Warnings)
+	c.Warnings = format.NeededAtOpen(d.Warnings)
 	if c.PartColumns, err = s.putPartColumns(partSchemas); err != nil {
 		return nil, err
 	}

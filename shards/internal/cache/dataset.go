@@ -182,12 +182,6 @@ func newDataset(ctx context.Context, in input, opts Options, plan *format.Plan) 
 	if required := opts.Format.Required; required != nil {
 		d.optionsKey = scanlog.Key(d.optionsKey, format.Wanted(required).String())
 	}
-	if in.mayHaveAmbiguousNull() { // entries of release 0.10 and earlier lack the warning
-		d.optionsKey = scanlog.Key(d.optionsKey, "NULL partition")
-	}
-	if len(opts.Retype.Categories) > 0 { // release 0.11 and earlier expect the names in every shard
-		d.optionsKey = scanlog.Key(d.optionsKey, "shards without category names")
-	}
 	d.variantKey = scanlog.Key(d.optionsKey, variant) + versionSuffix(entryVersion(in.format))
 	d.dir = d.entryDir(d.wanted, d.skipsBadRows())
 	absolute := cachedir.Absolute(in.path)
@@ -195,14 +189,6 @@ func newDataset(ctx context.Context, in input, opts Options, plan *format.Plan) 
 	d.retyper = sync.OnceValue(func() retype.Retyper { return retype.New(opts.Retype, d.meta.Categories) })
 	d.categoryKey = sync.OnceValue(func() string { return scanlog.Key(stabletext.Sprintf("%q", d.meta.Categories)) })
 	return d, nil
-}
-
-// mayHaveAmbiguousNull reports whether any source file is in a directory such as label=NULL.
-func (in input) mayHaveAmbiguousNull() bool {
-	if in.index != nil {
-		return format.MayHaveAmbiguousNull(in.sourceDir()) || slices.ContainsFunc(in.index.Files.Names, format.MayHaveAmbiguousNull)
-	}
-	return slices.ContainsFunc(in.files, func(f source.File) bool { return format.MayHaveAmbiguousNull(f.Name) })
 }
 
 // hasFlatIndex reports whether the dataset's index proves that flattening and image names have no effect (see

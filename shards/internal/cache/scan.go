@@ -118,7 +118,7 @@ func (s *scan) run(ctx context.Context) (err error) {
 	}
 	for _, c := range s.counts {
 		if c != nil {
-			s.meta.Warnings = append(s.meta.Warnings, c.Mismatches...)
+			s.meta.Warnings = append(s.meta.Warnings, c.Warnings...)
 		}
 	}
 	s.meta.Layout = s.layout()

@@ -45,6 +45,9 @@ func (s *search) tryOpenIndex(ctx context.Context) (*Found, error) {
 		for _, warning := range x.FileWarnings {
 			format.Warn(ctx, warning+", and then create the index again")
 		}
+		for _, reason := range x.Corrections {
+			format.NoteCorrection(ctx, reason)
+		}
 		return &Found{Index: x}, nil
 	} else if !s.describesText() && (s.Indexing || bytes.Contains(head, []byte(`"wids_version"`))) {
 		return findFromWids(ctx, f)

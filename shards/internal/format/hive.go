@@ -30,9 +30,6 @@ const hiveNull = "__HIVE_DEFAULT_PARTITION__"
 // other writers mean the text.
 const ambiguousNull = "NULL"
 
-// MayHaveAmbiguousNull reports whether the path of a file has a directory such as label=NULL.
-func MayHaveAmbiguousNull(path string) bool { return strings.Contains(path, "="+ambiguousNull+"/") }
-
 // note returns the Column.Note for the partition's column, or "" if its value is certain.
 func (p partition) note() string {
 	if !p.mayBeNull {

@@ -53,13 +53,3 @@ func ParseMismatch(warning string) (file string, ok bool) {
 	}
 	return "", false
 }
-
-// Mismatches returns the warnings that report inconsistent files, as recognized by ParseMismatch.
-func Mismatches(warnings []string) (mismatches []string) {
-	for _, warning := range warnings {
-		if _, ok := ParseMismatch(warning); ok {
-			mismatches = append(mismatches, warning)
-		}
-	}
-	return mismatches
-}

@@ -39,3 +39,16 @@ func CollectWarnings(ctx context.Context) (context.Context, func() []string) {
 		return slices.Sorted(maps.Keys(seen))
 	}
 }
+
+// NeededAtOpen returns the warnings from reading rows that must be repeated whenever the dataset is opened, even if
+// those rows are never read again. They are the mismatches (see [ParseMismatch]) and corrections (see [NoteCorrection]).
+func NeededAtOpen(warnings []string) (needed []string) {
+	for _, warning := range warnings {
+		_, isMismatch := ParseMismatch(warning)
+		_, isCorrection := CutCorrection(warning)
+		if isMismatch || isCorrection {
+			needed = append(needed, warning)
+		}
+	}
+	return needed
+}

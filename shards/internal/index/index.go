@@ -28,6 +28,11 @@ type Index struct {
 	NullsRevision int `json:"nulls_revision,omitempty"`
 	// SeparatorRevision is the result of csv.SeparatorRevision when the index was built. It is 0 in v0.11 and earlier.
 	SeparatorRevision int `json:"separator_revision,omitempty"`
+	// SelectionRevision is 1 if doubts about the choice of files were errors when the index was built. It is 0 in v0.12
+	// and earlier.
+	SelectionRevision int `json:"selection_revision,omitempty"`
+	// Corrections lists the reasons why v0.12 selected other files or labels. See format.NoteCorrection.
+	Corrections []string `json:"corrections,omitempty"`
 	// InputsKey is a hash of the file listing and the options. If part of an indexing job is rerun, it uses this hash
 	// to detect that the index is already complete.
 	InputsKey string           `json:"made"`

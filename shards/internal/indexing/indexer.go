@@ -26,12 +26,12 @@ type indexer struct {
 
 	mu sync.Mutex
 	// warnings collects the warnings emitted while decoding rows. The index stores only those selected by
-	// format.Mismatches, because the rest are emitted again when the rows are read.
+	// format.NeededAtOpen, because the rest are emitted again when the rows are read.
 	warnings []string
 }
 
 // captureWarnings wraps p so that warnings emitted while reading it are appended to x.warnings. Only the warnings
-// selected by format.Mismatches are also forwarded to the caller's context.
+// selected by format.NeededAtOpen are also forwarded to the caller's context.
 func (x *indexer) captureWarnings(p format.Part) format.Part {
 	read, typed := p.Read, p.Typed
 	p.Read = func(ctx context.Context, write func([]format.Column) error) error {
@@ -40,7 +40,7 @@ func (x *indexer) captureWarnings(p format.Part) format.Part {
 		if err != nil {
 			return err
 		}
-		for _, message := range format.Mismatches(warnings()) {
+		for _, message := range format.NeededAtOpen(warnings()) {
 			format.Warn(ctx, message)
 		}
 		x.mu.Lock()
@@ -71,6 +71,7 @@ func (x *indexer) build(ctx context.Context) (*index.Index, error) {
 	o := x.Options
 	all := &index.Index{Format: x.Format.Name, Groups: flat.Groups, Flat: flat.View, Warnings: flat.Warnings, Numbering: x.Numbering}
 	all.FileWarnings = x.FileWarnings
+	all.SelectionRevision, all.Corrections = 1, x.Corrections
 	all.NullsRevision = csv.NullsRevision(o.Format.CSV)
 	all.SeparatorRevision = csv.SeparatorRevision(o.Format.CSV)
 	all.Options = index.Options{Options: o.Format, Split: o.Split, Config: o.Config, SkipBad: o.SkipBad, Categories: flat.Categories, Missing: o.Retype.Missing}

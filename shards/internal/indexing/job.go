@@ -40,6 +40,7 @@ type Job struct {
 	Shards       []int    // the row count of each shard, if the files can be memory-mapped without an index
 	Checksums    []uint32 // the checksum of each file, if already known
 	Numbering    []string // warnings about numbered shards; see index.Index
+	Corrections  []string // see index.Index
 	FileWarnings []string // other warnings about the choice of files; see index.Index
 
 	WorkDir string // the local directory for scan logs, if Out is a URL

@@ -80,7 +80,7 @@ func Open(ctx context.Context, cfg Config) (_ *Stream, err error) {
 	}
 	if cfg.Index != nil {
 		s.set.Mode.Plan = cache.ViewOf(cfg.Index, s.set.Mode.Whole).Plan
-		warnLimited(format.Mismatches(cfg.Index.Warnings))
+		warnLimited(format.NeededAtOpen(cfg.Index.Warnings))
 	}
 	if err := s.checkDeclaredTypes(); err != nil {
 		return nil, err

@@ -155,7 +155,7 @@ func (s *server) dispatch(ctx context.Context, c Call) ([]byte, error) {
 	case c.ParseOrder != nil:
 		return json.Marshal(pipeline.ParseOrder(*c.ParseOrder))
 	case c.CompareFiles != nil:
-		return compareFiles(c.CompareFiles[0], c.CompareFiles[1])
+		return s.compareFiles(c.CompareFiles[0], c.CompareFiles[1])
 	case c.Resolve != nil:
 		b, err := s.resolveStep(ctx, *c.Resolve, nil)
 		if err != nil {

@@ -30,7 +30,12 @@ func (s *server) resume(c sampler.Cursor) ([]byte, error) {
 }
 
 // compareFiles handles Call.CompareFiles.
-func compareFiles(savedOrder, currentOrder string) ([]byte, error) {
+func (s *server) compareFiles(savedOrder, currentOrder string) ([]byte, error) {
+	for _, table := range s.pipeline.Tables() {
+		if correction := fingerprint.OutdatedBy(savedOrder, table.Traits().Corrections); correction != "" {
+			return json.Marshal(correction)
+		}
+	}
 	saved, _, savedErr := fingerprint.Cut(savedOrder)
 	current, _, currentErr := fingerprint.Cut(currentOrder)
 	if err := cmp.Or(savedErr, currentErr); err != nil {

@@ -91,6 +91,12 @@ def find_changes(saved: Mapping[str, DataPart], dataset: UserDataset, samples_al
             yield from _compare(old, found, is_read_in_full=samples_all_rows and old.length == dataset_length(dataset))
 
 
+def find_correction(dataset: UserDataset) -> str:
+    """Say why v0.12.0 or earlier read other rows or labels from a shardfeed.Dataset in `dataset`, or return ""."""
+    datasets = (found.value for found in _find_parts(dataset) if isinstance(found.value, Dataset))
+    return next(filter(None, (each._fingerprint_mismatch("") for each in datasets)), "")
+
+
 def _compare(old: DataPart, found: _Found, is_read_in_full: bool) -> Iterator[Change]:
     changed = "The Dataset has changed since the state was saved:"
     new = _describe(found)

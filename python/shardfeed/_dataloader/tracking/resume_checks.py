@@ -74,6 +74,9 @@ def check_data(saved: Record, record: Record, samplers: SamplerStack, at_load: A
     A new epoch may have new files, or the same ones in another order, unless that changes which rows are held out. It
     may also have a new split, if the program evidently chooses one for each epoch.
     """
+    is_from_earlier_release = saved.data_parts is None and not saved.iterable
+    if is_from_earlier_release and (correction := data_parts.find_correction(samplers.dataset)):
+        refuse_resume(f"Cannot resume exactly: {correction}. Start a new epoch without the loader's state.")
     # Each rank may have its own files or Subset, and a different world size then divides them differently.
     is_sharded = any(share is not None and share.ranks > 1 for share in (saved.share, record.share))
     is_comparable = saved.rank == record.rank and (saved.world_size == record.world_size or is_sharded)

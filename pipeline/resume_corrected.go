@@ -1,0 +1,33 @@
+package pipeline
+
+import (
+	"fmt"
+
+	"github.com/shardfeed/shardfeed/internal/base/fault"
+	"github.com/shardfeed/shardfeed/pipeline/internal/runstate"
+	"github.com/shardfeed/shardfeed/sampler"
+)
+
+// resumeOnCorrectedRows is like resumeAtStepBoundary for a cursor of an earlier release, which read other rows or labels
+// from the same files. The old rows cannot be restored, so with Config.AllowChanges the run keeps its position even if
+// the saved order no longer applies.
+func (r resumer) resumeOnCorrectedRows(c sampler.Cursor) (*samplingPlan, sampler.Cursor, error) {
+	if !r.cfg.AllowChanges {
+		return nil, c, fault.Optionf("sampler: %s; to continue on the corrected dataset, set Config.AllowChanges", r.correction)
+	}
+	warning := fmt.Sprintf("%s; the run continues on the corrected dataset, so the current epoch may repeat or miss rows, "+
+		"and a split of the dataset may hold out rows that were already trained on", r.correction)
+	r.correction = ""
+	next, at, err := r.resumeAtStepBoundary(c)
+	if err == nil {
+		r.cfg.warnResume(warning)
+	}
+	if err == nil || r.set.HasStreams() { // a stream has its own ways to continue with other files
+		return next, at, err
+	}
+	if err := r.checkSettings(c); err != nil {
+		return nil, c, err
+	}
+	position := runstate.EpochPosition{Epoch: c.Epoch, Position: c.Step * c.Global}
+	return r.finishResume(r.initialPlan, c, position, runstate.Warnings{Inexact: []string{warning}})
+}

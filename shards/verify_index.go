@@ -1,0 +1,90 @@
+package shards
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/shardfeed/shardfeed/internal/base/fault"
+	"github.com/shardfeed/shardfeed/shards/internal/cache"
+	"github.com/shardfeed/shardfeed/shards/internal/discover"
+	"github.com/shardfeed/shardfeed/shards/internal/format"
+	"github.com/shardfeed/shardfeed/shards/internal/index"
+	"github.com/shardfeed/shardfeed/shards/internal/retype"
+	"github.com/shardfeed/shardfeed/shards/internal/source"
+)
+
+// verifyIndex reads every data file listed in the index x, and checks that it matches the index.
+func verifyIndex(ctx context.Context, path string, x *index.Index, opts Options, decode func([]byte) error, report func(Problem)) (Verified, error) {
+	o, err := cacheOptionsForIndex(path, x, opts, retype.Options{})
+	if err != nil {
+		return Verified{}, err
+	}
+	opts.warnAboutIndexOptions(ctx, path, x)
+	if x.SelectionRevision == 0 { // the members of archives have not been checked
+		o.Format.Choice = format.Choice{EveryFile: x.Options.Split == discover.EveryFile, AllSplits: x.Options.Split == "all"}
+	}
+	ctx, parts, err := cache.IndexedParts(ctx, path, x, o)
+	if err != nil {
+		return Verified{}, err
+	}
+	v := newVerifier(len(x.Files.Names), report)
+	v.verifyParts(ctx, x.Located.Dir(), parts, decode)
+	if x.SelectionRevision == 0 && v.Bad == 0 {
+		for _, reason := range recheckIndexedFiles(ctx, x) {
+			v.reportBad(path, fmt.Errorf("%w; the index needs to be built again", reason))
+		}
+	}
+	return v.Verified, nil
+}
+
+// recheckIndexedFiles applies the current rules for selecting files to an index of v0.12.0 or earlier. It returns the
+// reasons why a new index would be refused, or would omit some of the files or label them differently.
+func recheckIndexedFiles(ctx context.Context, x *index.Index) (reasons []error) {
+	numbers := make([]int, x.NumListed())
+	for i := range numbers {
+		numbers[i] = i
+	}
+	files, err := x.Located.Files(ctx, numbers)
+	if err != nil {
+		return []error{err}
+	}
+	dir := files[0].Root
+	isElsewhere := func(f source.File) bool { return f.Root != dir || f.Root == f.Name }
+	if slices.ContainsFunc(files, isElsewhere) { // the index does not record its pattern, so only its warnings can tell
+		if x.Options.Split == discover.EveryFile {
+			return nil
+		}
+		for _, warning := range slices.Concat(x.Numbering, x.FileWarnings) {
+			reasons = append(reasons, errors.New(warning))
+		}
+		return reasons
+	}
+
+	quiet, warnings := format.CollectWarnings(ctx)
+	opts := discover.Options{Split: x.Options.Split, Config: x.Options.Config, Format: x.Options.Options, Unread: func(string) {}}
+	opts.Indexing, opts.SkipBad = true, x.Options.SkipBad
+	found, err := discover.Find(quiet, dir, opts)
+	if _, hasSplits := errors.AsType[*discover.SplitError](err); hasSplits || fault.KindOf(err) == fault.BadOption {
+		return []error{errors.New(strings.TrimPrefix(err.Error(), "shards: "))}
+	} else if err != nil { // for example, a web server cannot list a directory
+		format.Warn(ctx, fmt.Sprintf("cannot check whether the index has the right files of %s: %v", dir, err))
+		return nil
+	}
+	isSelected := map[string]bool{}
+	for _, f := range found.Files {
+		isSelected[f.Name] = true
+	}
+	hasSameFiles := !slices.ContainsFunc(files, func(f source.File) bool { return !isSelected[f.Name] })
+	if hasSameFiles && slices.Equal(found.Classes, x.Options.Classes) { // any correction concerns files that were added later
+		return nil
+	}
+	for _, warning := range warnings() {
+		if reason, ok := format.CutCorrection(warning); ok {
+			reasons = append(reasons, errors.New("the index has wrong rows or labels: "+reason))
+		}
+	}
+	return reasons
+}
