@@ -74,9 +74,8 @@ def check_data(saved: Record, record: Record, samplers: SamplerStack, at_load: A
     A new epoch may have new files, or the same ones in another order, unless that changes which rows are held out. It
     may also have a new split, if the program evidently chooses one for each epoch.
     """
-    is_from_earlier_release = saved.data_parts is None and not saved.iterable
-    if is_from_earlier_release and (correction := data_parts.find_correction(samplers.dataset)):
-        refuse_resume(f"Cannot resume exactly: {correction}. Start a new epoch without the loader's state.")
+    if saved.data_parts is None and not saved.iterable:
+        _check_earlier_release(saved, samplers.dataset, starts_next_epoch)
     # Each rank may have its own files or Subset, and a different world size then divides them differently.
     is_sharded = any(share is not None and share.ranks > 1 for share in (saved.share, record.share))
     is_comparable = saved.rank == record.rank and (saved.world_size == record.world_size or is_sharded)
@@ -92,6 +91,17 @@ def check_data(saved: Record, record: Record, samplers: SamplerStack, at_load: A
     changes = [change for change in changes if not change.may_be_new_data]
     if changes and not saved.data_varies and not at_load.was_data_changed(samplers):
         refuse_resume(changes[0].message)
+
+
+def _check_earlier_release(saved: Record, dataset: UserDataset, starts_next_epoch: bool) -> None:
+    """Raise ValueError if the release that saved the state read other rows or labels from the same files."""
+    correction = data_parts.find_correction(dataset)
+    if not correction:
+        return
+    message = f"Cannot resume exactly: {correction}. Start the next epoch without loading the loader's state."
+    if not starts_next_epoch and not checksums_match(saved.data, dataset_checksum(dataset)):
+        raise ValueError(message)  # the rest of the epoch cannot be replayed on a different number of rows
+    refuse_resume(message)
 
 
 def _saved_epochs(saved: Record) -> list[int]:

@@ -1,0 +1,83 @@
+package shards_test
+
+import (
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/shards"
+)
+
+// TestReleasedIndexKeepsItsRows opens indexes that v0.12.0 built with the split "train", except for pattern.index, which
+// was built from gap/*.jsonl, and exact.index, which was built from gap with the split "*".
+func TestReleasedIndexKeepsItsRows(t *testing.T) {
+	dir := t.TempDir()
+	if err := os.CopyFS(dir, os.DirFS("testdata/v0.12.0")); err != nil {
+		t.Fatal(err)
+	}
+	for name, c := range map[string]struct {
+		ids              []int64
+		warning, problem string
+	}{
+		"clean":    {[]int64{0, 1}, "", ""},
+		"compound": {[]int64{9, 0, 1}, "", "wrong rows or labels"},
+		"gap":      {[]int64{0, 2}, "only 2 of 3 shards", "missing"},
+		"pattern":  {[]int64{0, 2}, "only 2 of 3 shards", "missing"},
+		"exact":    {[]int64{0, 2}, "only 2 of 3 shards", ""},
+		"copy":     {[]int64{0, 1, 0, 1}, "seems to be a copy", "copy"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			path, warnings := filepath.Join(dir, name+".index"), ""
+			opts := shards.Options{Cache: t.TempDir(), Warn: func(message string) { warnings += message }}
+			table, err := shards.Open(path, opts)
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer table.Close()
+			b, err := table.Read(t.Context(), batch.Step{Samples: []int{0, 1, 2, 3}[:table.Len()]})
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer b.Release()
+			if ids := batch.View[int64](b.Column("id")); !slices.Equal(ids, c.ids) {
+				t.Errorf("the IDs are %v, want %v", ids, c.ids)
+			}
+			if !strings.Contains(warnings, c.warning) || (warnings == "") != (c.warning == "") {
+				t.Errorf("the warnings are %q, want %q", warnings, c.warning)
+			}
+			if corrections := table.Traits().Corrections; corrections != nil {
+				t.Errorf("the index has the corrections %q, although its rows are unchanged", corrections)
+			}
+
+			problems := ""
+			sum, err := shards.VerifyWith(path, opts, nil, func(p shards.Problem) { problems += p.String() })
+			if err != nil || (sum.Bad > 0) != (c.problem != "") || !strings.Contains(problems, c.problem) {
+				t.Errorf("Verify returned %+v and %v, and reported %q; want %q", sum, err, problems, c.problem)
+			}
+		})
+	}
+}
+
+func TestIndexKeepsTheCorrectionsOfItsFiles(t *testing.T) {
+	dir := writeFiles(t, t.TempDir(), map[string]string{"a.jsonl": `{"id":0}`, "$RECYCLE.BIN/b.jsonl": `{"id":1}`})
+	index, opts := filepath.Join(t.TempDir(), "a.index"), shards.Options{Cache: t.TempDir(), Warn: func(message string) { t.Error(message) }}
+	if _, err := shards.WriteIndex(dir, index, shards.IndexOptions{Options: opts}); err != nil {
+		t.Fatal(err)
+	}
+	for _, path := range []string{dir, dir, index} { // the second call uses the cache
+		table, err := shards.Open(path, opts)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer table.Close()
+		if corrections := table.Traits().Corrections; table.Len() != 1 || len(corrections) != 1 {
+			t.Errorf("%s has %d rows and the corrections %q, want one of each", path, table.Len(), corrections)
+		}
+		if !strings.Contains(table.Origin().Options, "Corrections=") {
+			t.Errorf("%s has the options %q, which would let a job of v0.12.0 resume", path, table.Origin().Options)
+		}
+	}
+}
