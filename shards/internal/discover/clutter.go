@@ -25,7 +25,7 @@ func (s *search) noteSkippedClutter(ctx context.Context, c config, f *format.For
 		return
 	}
 	exts := map[string]bool{}
-	for _, file := range filesThatAddRows(f, selected) {
+	for _, file := range selected {
 		exts[format.Ext(file.Name)] = true
 	}
 	hasMetadata := f.Folder && folder.HasMetadata(selected)

@@ -1,6 +1,7 @@
 package discover
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"maps"
@@ -11,102 +12,123 @@ import (
 
 	"github.com/shardfeed/shardfeed/internal/encoding/stabletext"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
+	"github.com/shardfeed/shardfeed/shards/internal/format/folder"
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
-// warnDuplicateFiles warns if selected contains files whose names differ only in their extension or compression
-// suffix, as happens after zstd -d or gunzip -k. The duplicates are still read, because saved iterator states count
-// their rows.
-func (s *search) warnDuplicateFiles(ctx context.Context, f *format.Format, selected []source.File) {
-	if s.isExplicitFileList() || f.HasManifest {
+// This file refuses a dataset that contains the same data twice. Names and sizes identify the suspects
+// (copies_suspects.go), and contents confirm one (copies_contents.go).
+
+// maxComparedFiles is the number of files that are compared to confirm that a directory is a copy.
+const maxComparedFiles = 3
+
+// checkCopies raises a doubt if a selected data file or directory is a copy of another.
+func (s *search) checkCopies(ctx context.Context, d *Found, f *format.Format) {
+	if d.Choice.Check(format.Doubt{}) == nil || f.HasManifest { // saves the reads
 		return
 	}
-	isUncompressedFolder := f.Folder && format.FilterByName(selected, format.MemoizeByExt(isCompressed)) == nil
-	if isUncompressedFolder || haveSameExt(selected) {
-		return
+	repeatsRows := func(pair filePair) bool { return s.haveSameContents(ctx, pair) && hasRows(ctx, f, *pair.copy) }
+	if doubt, ok := s.findCopy(f, d.Files, repeatsRows); ok {
+		s.doubt(doubt)
 	}
-	stem := fileStem
-	if f.Folder { // a.png next to a.jpg is more often a mask than a copy
-		stem = trimCompressionExt
-	}
-	files := source.Filter(f.RowFiles(selected), func(f *source.File) bool { return f.Size != 0 })
-	parentCopies := findCopiesInParent(files)
-	key := func(name string) string { // a file and its copies have the same key
-		for parentCopies[name] != "" {
-			name = parentCopies[name]
-		}
-		return stem(name)
-	}
-	originals := map[string]string{}
-	var copies []string
-	for _, file := range files {
-		if _, ok := originals[key(file.Name)]; ok {
-			copies = append(copies, file.Name)
-		} else {
-			originals[key(file.Name)] = file.Name
-		}
-	}
-	if copies == nil {
-		return
-	}
-	original := originals[key(copies[0])]
-	extensionsDiffer := path.Ext(trimCompressionExt(original)) != path.Ext(trimCompressionExt(copies[0]))
-	if s.Format.Format != "" && extensionsDiffer { // any extension is read, as in eng.train and eng.testa
-		format.Warn(ctx, fmt.Sprintf("%s and %s differ only in their extensions, so they may be different splits, languages or "+
-			"copies, but both are read; specify the file to read, or list several in braces", original, copies[0]))
-		return
-	}
-	message := fmt.Sprintf("%s and %s seem to be copies of the same data; both are read, so rows may be duplicated",
-		original, copies[0])
-	if len(copies) > 1 {
-		message += fmt.Sprintf(" (%d files seem to be duplicates)", len(copies))
-	}
-	if pattern := patternWithoutCopies(files, key, len(originals)); pattern != "" {
-		message += fmt.Sprintf("; open '%s' instead, or move the copies elsewhere", pattern)
-	} else {
-		message += "; move the copies elsewhere, or specify the files to read"
-	}
-	format.Warn(ctx, message)
 }
 
-// findCopiesInParent maps file names to their likely copies in the parent directory, such as unpacked/a.jsonl to
-// a.jsonl.gz. Exactly one file of each pair is compressed. Because partitions reuse file names, a file is ignored if
-// its directory has a name like day=1, or if a sibling directory contains a matching file too.
-func findCopiesInParent(files []source.File) map[string]string {
-	type name struct {
-		uncompressed string
-		isCompressed bool
+// findCopy returns the doubt about the first copy among the selected files, which have the format f. areEqual compares
+// the contents of a suspected pair.
+func (s *search) findCopy(f *format.Format, selected []source.File, areEqual func(filePair) bool) (format.Doubt, bool) {
+	// Two samples may well be equal, so only a directory of them counts. Likewise, equal labels may be stored beside
+	// different arrays.
+	areSamples := f.Folder
+	if !areSamples {
+		selected = f.RowFiles(selected)
 	}
-	byName := make(map[name]string, len(files))
-	for _, f := range files {
-		byName[name{trimCompressionExt(f.Name), isCompressed(f.Name)}] = f.Name
+	needsWholeDir := areSamples || len(selected) > 0 && isArrayFile(selected[0].Name)
+	dirs := s.groupByDir(selected)
+	suspects := findSuspectedDirs(dirs, needsWholeDir)
+	if areSamples && len(suspects) > 0 && folder.HasMetadata(selected) { // only metadata files add rows
+		isMetadata := func(p filePair) bool { return strings.HasPrefix(path.Base(p.copy.Name), "metadata.") }
+		suspects = slices.DeleteFunc(suspects, func(c *suspect) bool { return !slices.ContainsFunc(c.pairs, isMetadata) })
 	}
-	childCopies := map[string][]string{}
-	for _, f := range files {
-		dir, base := path.Split(f.Name)
-		parent, folder := path.Split(strings.TrimSuffix(dir, "/"))
-		other, ok := byName[name{parent + trimCompressionExt(base), !isCompressed(base)}]
-		if ok && folder != "" && !strings.Contains(folder, "=") {
-			childCopies[other] = append(childCopies[other], f.Name)
+	if !areSamples {
+		suspects = append(suspects, findSuspectedFiles(dirs)...)
+	}
+	slices.SortStableFunc(suspects, func(a, b *suspect) int { return cmp.Compare(a.evidence, b.evidence) })
+	for _, c := range suspects {
+		if example, isWhole := c.confirm(areEqual); isWhole || example.copy != nil && !needsWholeDir {
+			return s.describeCopy(c, example, isWhole, suspects, selected), true
 		}
 	}
-	parentCopies := map[string]string{}
-	for other, names := range childCopies {
-		if len(names) == 1 {
-			parentCopies[names[0]] = other
-		}
-	}
-	return parentCopies
+	return format.Doubt{}, false
 }
 
-// haveSameExt reports whether all files have the same extension and compression suffix. It is a fast way to rule out
-// duplicates in most datasets.
-func haveSameExt(files []source.File) bool {
-	if len(files) < 2 {
-		return true
+func isArrayFile(name string) bool { return format.HasSuffix(name, []string{".npy", ".npz", "-ubyte"}) }
+
+// confirm compares a few evenly spaced pairs, until one differs. It returns an equal pair, if there is one, and whether
+// all were equal.
+func (c *suspect) confirm(areEqual func(filePair) bool) (example filePair, isWhole bool) {
+	n := min(len(c.pairs), maxComparedFiles)
+	for i := range n {
+		pair := c.pairs[i*len(c.pairs)/n]
+		if !areEqual(pair) {
+			return example, false
+		}
+		example = cmp.Or(example, pair)
 	}
-	ending := fullExt(files[0].Name)
-	return !slices.ContainsFunc(files, func(f source.File) bool { return fullExt(f.Name) != ending })
+	return example, true
+}
+
+// describeCopy returns the doubt about c, which is one of the suspects among files. example is a pair of equal files,
+// and isWhole indicates that no pair was found to differ.
+func (s *search) describeCopy(c *suspect, example filePair, isWhole bool, suspects []*suspect, files []source.File) format.Doubt {
+	doubt := format.Doubt{
+		Cause:  fmt.Sprintf("%s is a copy of %s, so its rows would be read twice", example.copy.Name, example.original.Name),
+		Advice: fmt.Sprintf("remove %s from the dataset", example.copy.Name),
+	}
+	if dir := s.base + strings.TrimSuffix(c.copy, "/"); c.copy != "" {
+		doubt.Cause = fmt.Sprintf("%s contains copies of other files, so rows would be read twice: for example, %s is a copy of %s",
+			dir, example.copy.Name, example.original.Name)
+		inCopy := format.FilterByName(files, func(name string) bool { return strings.HasPrefix(cleanPath(name), dir+"/") })
+		doubt.Advice = fmt.Sprintf("remove %s from the dataset", dir)
+		if !isWhole || len(inCopy) > len(c.pairs) {
+			doubt.Advice = "keep only one copy of each file, but note that the directory also contains files that are not copies"
+		} else if s.isDir && 2*len(c.pairs) == len(files) && len(splitsInName(c.copy)) == 0 {
+			doubt.Advice = fmt.Sprintf("open '%s' instead, or %s", dir, doubt.Advice)
+		}
+	} else if len(suspects) > 1 {
+		doubt.Advice += ", and any other copies"
+	}
+	if pattern := patternWithoutCopies(files, suspects); pattern != "" {
+		doubt.Advice = fmt.Sprintf("open '%s' instead, or keep only one copy of each file", pattern)
+	}
+	return doubt
+}
+
+// patternWithoutCopies returns a glob pattern that selects files by their extension, so that it omits one file of each
+// suspected pair, and no other file. It returns "" if there is no such pattern.
+func patternWithoutCopies(files []source.File, suspects []*suspect) string {
+	byExt := map[string][]source.File{}
+	for _, f := range files {
+		byExt[fullExt(f.Name)] = append(byExt[fullExt(f.Name)], f)
+	}
+	for _, ext := range slices.Sorted(maps.Keys(byExt)) {
+		omitted, keepsBoth := map[string]bool{}, false
+		for _, c := range suspects {
+			for _, pair := range c.pairs {
+				switch keepsOriginal, keepsCopy := fullExt(pair.original.Name) == ext, fullExt(pair.copy.Name) == ext; {
+				case keepsOriginal && keepsCopy:
+					keepsBoth = true
+				case keepsOriginal:
+					omitted[pair.copy.Name] = true
+				case keepsCopy:
+					omitted[pair.original.Name] = true
+				}
+			}
+		}
+		if ext != "" && !keepsBoth && len(byExt[ext])+len(omitted) == len(files) {
+			return format.GlobPattern(byExt[ext])
+		}
+	}
+	return ""
 }
 
 // fullExt returns the extension of name together with any compression suffix, such as ".csv.gz". It is the complement
@@ -121,30 +143,4 @@ func fileStem(name string) string {
 		return name
 	}
 	return format.TrimExt(name)
-}
-
-// patternWithoutCopies returns a glob pattern that selects exactly one copy of each file by its extension, or "" if
-// there is no such pattern. key maps all copies of a file to the same string, and numKeys is the number of distinct
-// keys.
-func patternWithoutCopies(files []source.File, key func(name string) string, numKeys int) string {
-	byEnding := map[string][]source.File{}
-	for _, f := range files {
-		ending := fullExt(f.Name)
-		byEnding[ending] = append(byEnding[ending], f)
-	}
-	for _, ending := range slices.Sorted(maps.Keys(byEnding)) {
-		if ending != "" && len(byEnding[ending]) == numKeys && haveUniqueKeys(byEnding[ending], key) {
-			return format.GlobPattern(byEnding[ending])
-		}
-	}
-	return ""
-}
-
-// haveUniqueKeys reports whether key returns a different value for every file.
-func haveUniqueKeys(files []source.File, key func(name string) string) bool {
-	keys := map[string]bool{}
-	for _, f := range files {
-		keys[key(f.Name)] = true
-	}
-	return len(keys) == len(files)
 }

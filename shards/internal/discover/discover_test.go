@@ -11,7 +11,7 @@ import (
 	"testing"
 
 	_ "github.com/shardfeed/shardfeed/internal/testsupport/testenv"
-	"github.com/shardfeed/shardfeed/shards/internal/format"
+	"github.com/shardfeed/shardfeed/shards/internal/format/all"
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
@@ -36,7 +36,7 @@ func FuzzDescriptions(f *testing.F) {
 		}
 		inferRule(rels, len(text)%2 == 0)
 		s.patternFor(files[:1])
-		format.FindSecondCopies(files, s.base)
+		s.findCopy(all.Lookup("csv"), files, func(filePair) bool { return true })
 		for i, rest := range trimToClassDirs(rels, "train", nil) {
 			if !strings.HasSuffix("/"+rels[i], "/"+rest) {
 				t.Errorf("%q is not the end of %q", rest, rels[i])

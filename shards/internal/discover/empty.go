@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/shardfeed/shardfeed/shards/internal/discover/filelist"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 	"github.com/shardfeed/shardfeed/shards/internal/index"
 	"github.com/shardfeed/shardfeed/shards/internal/source"
@@ -19,7 +20,10 @@ var ErrEmpty = errors.New("the file has 0 bytes and may be an incomplete copy; "
 
 // neverEmptyExts lists the extensions of formats that always have a header or footer, so a valid file cannot be
 // empty.
-var neverEmptyExts = slices.Concat(compressionExts, strings.Fields(".tgz .zip .tar .parquet .arrow .feather .npy .npz"))
+var neverEmptyExts = slices.Concat(compressionExts, []string{".tgz", ".tar"}, randomAccessExts)
+
+// randomAccessExts lists the extensions of formats whose readers fail on an empty file.
+var randomAccessExts = strings.Fields(".zip .parquet .arrow .feather .npy .npz")
 
 // IsUnexpectedlyEmpty reports whether f has 0 bytes although its format requires a header or footer, as can happen
 // after a failed download or on a full disk. Uncompressed text, JSON Lines and TFRecord files may legitimately be
@@ -28,8 +32,33 @@ func IsUnexpectedlyEmpty(f source.File) bool {
 	return f.Size == 0 && !f.Absent() && slices.Contains(neverEmptyExts, strings.ToLower(path.Ext(f.Name)))
 }
 
-// warnEmptyFiles warns about files that are unexpectedly empty. This is not an error here: although some formats fail
-// on an empty file, sequential formats read it as zero rows, and existing programs and saved states rely on that.
+// checkEmptyFiles raises a doubt if some of d.Files are unexpectedly empty. Sequential formats read such a file as
+// zero rows. The others fail on it, so it is removed from d if the user has asked for every file that can be read.
+func (s *search) checkEmptyFiles(d *Found, f *format.Format) {
+	empty := source.Filter(d.Files, func(f *source.File) bool { return IsUnexpectedlyEmpty(*f) })
+	if len(empty) == 0 {
+		return
+	}
+	isUnreadable := slices.Contains(randomAccessExts, strings.ToLower(path.Ext(empty[0].Name)))
+	isListed := f.HasManifest || len(d.Manifests.ByDir) > 0
+	if isUnreadable && (isListed || len(empty) == len(d.Files) || s.SkipBad > 0) {
+		return // the reader reports the file, or counts it as bad
+	}
+	doubt := format.Doubt{
+		Cause:  empty[0].Name + " has 0 bytes and may be an incomplete copy, so rows would be missing",
+		Advice: "copy it again, or remove it if it is meant to be empty",
+	}
+	if len(empty) > 1 {
+		doubt.Files = namesOf(empty)
+	}
+	s.doubt(doubt)
+	if isUnreadable && s.Split == EveryFile {
+		d.Files = filelist.Subtract(d.Files, empty)
+		d.Shards = slices.DeleteFunc(d.Shards, func(name string) bool { return slices.Contains(namesOf(empty), name) })
+	}
+}
+
+// warnEmptyFiles warns about files that are unexpectedly empty.
 func warnEmptyFiles(ctx context.Context, files []source.File) {
 	emptied := source.Filter(files, func(f *source.File) bool { return IsUnexpectedlyEmpty(*f) })
 	if len(emptied) == 0 {

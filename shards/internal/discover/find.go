@@ -69,7 +69,7 @@ type Found struct {
 	Choice format.Choice
 	// Doubts contains the errors for which the files would be refused. It is set only if Options.Verifying is.
 	Doubts []error
-	// Numbering contains the warnings about missing or stale numbered shards, to be stored in an index.
+	// Numbering is empty, but not nil, if the shards are numbered. An index stores it, to show that they were checked.
 	Numbering []string
 	// Warnings contains the other warnings about the choice of files that an index must repeat.
 	Warnings []string
@@ -106,6 +106,7 @@ func runSearch(ctx context.Context, name string, opts Options, allConfigs bool) 
 	watched := failures.watch(ctx)
 	if s, err = startSearch(watched, name, opts); err == nil {
 		all, err = s.find(watched, allConfigs)
+		err = s.explainByAbsentFiles(err)
 	}
 	switch failure := failures.firstUnreported(s, err); {
 	case failure != nil && err != nil: // the failure may be the true cause
@@ -154,7 +155,7 @@ func (s *search) find(ctx context.Context, allConfigs bool) (all []*Found, err e
 	if allConfigs && s.Split == "" {
 		s.Split = allSplits
 	}
-	s.warnUnpulledDVCTargets(ctx, configs)
+	s.recordUnpulledDVCTargets(ctx, configs)
 	var seen map[string]bool
 	if len(configs) > 1 {
 		seen = map[string]bool{}
@@ -228,25 +229,29 @@ func (s *search) findInConfig(ctx context.Context, c config, seen map[string]boo
 	} else if d.Format, d.Files, err = s.detectFormat(ctx, chosen); err != nil {
 		return nil, err
 	}
-	s.updateUnread(c, splits, chosen, d.Files)
-	f := cmp.Or(d.Format, arrow.Format)
-	if err := s.checkForeign(ctx, f, d.Files); err != nil {
+	foreign, err := s.excludeForeign(ctx, &d, chosen)
+	if err != nil {
 		return nil, err
 	}
+	s.updateUnread(c, splits, chosen, d.Files)
+	if foreign != nil {
+		s.unread = filelist.Subtract(s.unread, foreign)
+	}
+	f := cmp.Or(d.Format, arrow.Format)
 	f.WarnUnused(ctx, s.Format, d.Files)
 	isOrderedByName := !f.Folder && !f.HasManifest && !s.Streaming
 	if isOrderedByName && !containsOnlyResults(d.Files) { // the order of a job's results has no meaning
 		warnNonNumericOrder(ctx, d.Files)
 	}
-	s.warnDuplicateFiles(ctx, f, d.Files)
-	if hasWarned := s.warnNestedCopy(ctx, f, d.Files); !hasWarned { // both may find the same directory
-		s.warnSecondCopy(ctx, f, d.Files)
-	}
+	s.checkCopies(ctx, &d, f)
 	s.noteSkippedClutter(ctx, c, f, d.Files)
-	d.Numbering = s.checkNumbering(c, f, d.Files)
-	s.emitNumberingWarnings(ctx, d.Numbering)
+	s.checkAbsentFiles(c, f, d.Files)
+	s.checkUnfinishedJobs(ctx, d.Files)
+	if areNumbered := s.checkNumbering(c, f, d.Files); areNumbered {
+		d.Numbering = []string{}
+	}
 	if !s.Verifying {
-		warnEmptyFiles(ctx, d.Files)
+		s.checkEmptyFiles(&d, f)
 	} else {
 		s.warnNumberingGaps(ctx, f, d.Files)
 	}

@@ -17,7 +17,7 @@ func BenchmarkDownloadChecks(b *testing.B) {
 	}
 	s := newSearch("/data", files)
 	for b.Loop() {
-		s.warnNestedCopy(b.Context(), folder.Images(), files)
-		s.warnUnpulledDVCTargets(b.Context(), []config{{files: files}})
+		s.checkCopies(b.Context(), &Found{Files: files}, folder.Images())
+		s.recordUnpulledDVCTargets(b.Context(), []config{{files: files}})
 	}
 }

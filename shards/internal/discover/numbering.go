@@ -60,11 +60,15 @@ func parseShard(f *source.File) (_ numberedShard, ok bool) {
 		total, totalErr := strconv.Atoi(name[totalBegin:totalEnd])
 		isWithinWord := totalBegin == of+len("of") && totalEnd < len(name) && unicode.IsLetter(rune(name[totalEnd]))
 		isYear := looksLikeYear(total) && numberEnd-numberBegin != totalEnd-totalBegin // as in week_01_of_2024
-		plausible := total > 0 && total <= maxShards && !isWithinWord && !isYear
+		isSelection := name[numberBegin] != '0' && selectionWord().MatchString(name[base:numberBegin])
+		plausible := total > 0 && total <= maxShards && !isWithinWord && !isYear && !isSelection
 		return numberedShard{f, number, total, numberBegin, numberEnd, totalEnd}, plausible && cmp.Or(numberErr, totalErr) == nil
 	}
 	return numberedShard{}, false
 }
+
+// selectionWord matches the text before a number that counts rows or folds instead of shards, as in top_10_of_500.csv.
+var selectionWord = lazy.Regexp(`(?i)(^|[^a-z])(top|best|first|last|sample|subset|fold)[-_. ]?$`)
 
 // maxShards is the largest number in a file name that is accepted as a shard count.
 const maxShards = 1_000_000
@@ -186,38 +190,46 @@ func (shards shardSeries) isComplete() bool {
 	return !seen[0] || !seen[total]
 }
 
-// staleWarning returns a warning if the file names show that the shards come from more than one export of the
-// dataset, for example because a shard number occurs twice. Otherwise it returns "". All shards must have the same
-// label.
-func (shards shardSeries) staleWarning() string {
+// A numberingFault is a sign that numbered shards are missing, or are left over from another export.
+type numberingFault struct {
+	subject          string // a pattern that matches the shards
+	evidence, advice string
+	isGap            bool // whether shards are missing, rather than stale
+}
+
+// findStale returns a fault if the file names show that the shards come from more than one export of the dataset, for
+// example because a shard number occurs twice. Otherwise it returns nil. All shards must have the same label.
+func (shards shardSeries) findStale() *numberingFault {
+	stale := func(subject, evidence, advice string) *numberingFault {
+		return &numberingFault{subject: subject, evidence: evidence, advice: advice}
+	}
 	if exports := shards.groupByTotal(); len(exports) > 1 {
 		var counts []string
 		for _, export := range exports[:min(len(exports), maxListed)] {
 			counts = append(counts, fmt.Sprintf("%d matching '%s'", len(export), export[0].pattern()))
 		}
-		evidence := fmt.Sprintf("the shard file names indicate %d different totals, and all files are read (%s)",
+		evidence := fmt.Sprintf("the shard file names indicate %d different totals (%s)",
 			len(exports), strings.Join(counts, ", "))
-		return format.RepeatedRowsWarning(shards[0].prefix()+"*", evidence, "remove the files of the older export, or open one of these patterns")
+		return stale(shards[0].prefix()+"*", evidence, "remove the files of the older export, or open one of these patterns")
 	}
-	const advice = "remove the files that do not belong to the latest export, or specify the files to read"
+	const advice = "remove the files that do not belong to the latest export"
 	subject, total := shards[0].pattern(), shards[0].total
 	names := map[int]string{}
 	for _, shard := range shards {
 		name := path.Base(shard.Name)
 		if other, ok := names[shard.number]; ok {
-			return format.RepeatedRowsWarning(subject, fmt.Sprintf("%s and %s have the same shard number, and both are read", other, name), advice)
+			return stale(subject, fmt.Sprintf("%s and %s have the same shard number", other, name), advice)
 		}
 		if shard.number > total {
-			return format.RepeatedRowsWarning(subject, fmt.Sprintf("file %s is read, but its shard number exceeds the "+
-				"total of %d shards", name, total), advice)
+			return stale(subject, fmt.Sprintf("the shard number of %s exceeds the total of %d shards", name, total), advice)
 		}
 		names[shard.number] = name
 	}
 	if names[0] != "" && names[total] != "" {
-		return format.RepeatedRowsWarning(subject, fmt.Sprintf("both %s and %s are read, "+
+		return stale(subject, fmt.Sprintf("both %s and %s exist, "+
 			"but a series of %d shards cannot include both shard numbers", names[0], names[total], total), advice)
 	}
-	return ""
+	return nil
 }
 
 // numberingCheck detects missing and stale shards from file names such as train-00001-of-00005.
@@ -258,9 +270,9 @@ func newNumberingCheck(listed []source.File, matcherFor func(*source.File) match
 	return numberingCheck{pools, matcherFor}
 }
 
-// warnings returns warnings about missing or stale shards among the selected files. The result is nil if there are no
+// faults returns the signs of missing or stale shards among the selected files. The result is nil if there are no
 // numbered shards to check, and empty but not nil if the numbering is consistent.
-func (c numberingCheck) warnings(f *format.Format, selected []source.File) []string {
+func (c numberingCheck) faults(f *format.Format, selected []source.File) []*numberingFault {
 	if f.HasManifest {
 		return nil
 	}
@@ -271,31 +283,31 @@ func (c numberingCheck) warnings(f *format.Format, selected []source.File) []str
 	if found == nil {
 		return nil
 	}
-	warnings := []string{}
+	faults := []*numberingFault{}
 	for _, shards := range slices.DeleteFunc(found, shardSeries.isComplete) {
 		if len(shards) == 1 && shards[0].isCompact() {
 			continue
 		}
 		for _, labeled := range groupShards(shards, numberedShard.label) {
-			warnings = append(warnings, labeled.staleWarning())
+			faults = append(faults, labeled.findStale())
 		}
 		for _, export := range shards.groupByTotal() { // ignore labels here, because each shard may have a different one
-			warnings = append(warnings, c.gapWarning(export))
+			faults = append(faults, c.findGap(export))
 		}
 	}
-	return slices.DeleteFunc(warnings, func(warning string) bool { return warning == "" })
+	return slices.DeleteFunc(faults, func(fault *numberingFault) bool { return fault == nil })
 }
 
-// maxListed is the maximum number of shard numbers, patterns or file names shown in a warning.
+// maxListed is the maximum number of shard numbers, patterns or file names shown in a message.
 const maxListed = 5
 
-// gapWarning returns a warning if the series is missing shards that the user's path would have selected, or ""
+// findGap returns a fault if the series is missing shards that the user's path would have selected, or nil
 // otherwise. All shards must have the same total in their names.
-func (c numberingCheck) gapWarning(shards shardSeries) string {
+func (c numberingCheck) findGap(shards shardSeries) *numberingFault {
 	model := shards[0]
 	selects := c.matcherFor(model.File)
 	if selects == nil {
-		return ""
+		return nil
 	}
 	present := map[int]bool{}
 	for _, shard := range shards {
@@ -320,14 +332,13 @@ func (c numberingCheck) gapWarning(shards shardSeries) string {
 		}
 	}
 	if missing == nil || c.isCompleteAcrossDirs(model) {
-		return ""
+		return nil
 	}
 	if len(missing) > maxListed {
 		missing[maxListed] = "and more"
 	}
 	evidence := fmt.Sprintf("only %d of %d shards were found, and these numbers are missing: %s", len(present), model.total, strings.Join(missing, ", "))
-	return format.MissingRowsWarning(model.pattern(), evidence, "download or copy the missing files, "+
-		"or specify the files to read if you want only a subset")
+	return &numberingFault{model.pattern(), evidence, "download or copy the missing files", true}
 }
 
 // isCompleteAcrossDirs reports whether the series that shard belongs to is complete once the files in other splits
@@ -337,8 +348,9 @@ func (c numberingCheck) isCompleteAcrossDirs(shard numberedShard) bool {
 	return len(pool) == 0 || len(pool) == shard.total && pool.isComplete() // a pool is empty if all its series were complete
 }
 
-// checkNumbering returns warnings about missing or stale numbered shards among the selected files of config c.
-func (s *search) checkNumbering(c config, f *format.Format, selected []source.File) []string {
+// checkNumbering raises a doubt for each sign of missing or stale shards among the selected files of config c. It
+// reports whether there are numbered shards.
+func (s *search) checkNumbering(c config, f *format.Format, selected []source.File) (areNumbered bool) {
 	inPath := sync.OnceValue(s.pathMatchers)
 	inCard := sync.OnceValue(c.splitMatchers)
 	matcherFor := func(sibling *source.File) matcher {
@@ -350,11 +362,17 @@ func (s *search) checkNumbering(c config, f *format.Format, selected []source.Fi
 		}
 		return func(string) bool { return true }
 	}
-	warnings := newNumberingCheck(s.files, matcherFor).warnings(f, selected)
-	if len(warnings) > 0 && s.isExplicitFileList() {
-		return []string{}
+	faults := newNumberingCheck(s.files, matcherFor).faults(f, selected)
+	// If the same selection was opened before, the snapshot tells which files are gone, and a stream may skip them.
+	isReopened := s.recorder != nil && s.recorder.previous != nil && s.recorder.previous.Choice == hashSelection(s.Options)
+	for _, fault := range faults {
+		if !fault.isGap {
+			s.doubt(format.Doubt{Cause: fault.subject + ": shards are stale or repeated: " + fault.evidence, Advice: fault.advice})
+		} else if !isReopened {
+			s.doubt(format.Doubt{Cause: fault.subject + ": the dataset is incomplete: " + fault.evidence, Advice: fault.advice})
+		}
 	}
-	return warnings
+	return faults != nil
 }
 
 // matcher reports whether a file name is selected.
@@ -451,7 +469,15 @@ func checkLegacyIndexNumbering(ctx context.Context, x *index.Index) []string {
 			return isMissing
 		}
 	}
-	return newNumberingCheck(files, matcherFor).warnings(all.Lookup(x.Format), files)
+	var warnings []string
+	for _, fault := range newNumberingCheck(files, matcherFor).faults(all.Lookup(x.Format), files) {
+		describe := format.RepeatedRowsWarning
+		if fault.isGap {
+			describe = format.MissingRowsWarning
+		}
+		warnings = append(warnings, describe(fault.subject, fault.evidence, fault.advice))
+	}
+	return warnings
 }
 
 // emitNumberingWarnings emits warnings about numbered shards. It stops after maxListed warnings, unless the dataset

@@ -8,8 +8,8 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
-// TestShardNumberingCheckIgnoresImages checks that, in an image folder, a gap in names like "a-0-of-3" causes a
-// warning for zip archives, but not for individual images.
+// TestShardNumberingCheckIgnoresImages checks that, in an image folder, a gap in names like "a-0-of-3" raises a
+// doubt for zip archives, but not for individual images.
 func TestShardNumberingCheckIgnoresImages(t *testing.T) {
 	for names, want := range map[string]int{
 		"page-1-of-3.png page-1-of-4.png": 0,
@@ -20,8 +20,9 @@ func TestShardNumberingCheckIgnoresImages(t *testing.T) {
 		for name := range strings.FieldsSeq(names) {
 			files = append(files, source.File{Name: "d/" + name, Size: 1, Root: "d"})
 		}
-		if got := newSearch("d", files).checkNumbering(config{}, folder.Images(), files); len(got) != want {
-			t.Errorf("%s: got the warnings %q, want %d", names, got, want)
+		s := newSearch("d", files)
+		if s.checkNumbering(config{}, folder.Images(), files); len(s.doubts) != want {
+			t.Errorf("%s: got the doubts %v, want %d", names, s.doubts, want)
 		}
 	}
 }

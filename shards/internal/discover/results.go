@@ -10,6 +10,7 @@ import (
 
 	"github.com/shardfeed/shardfeed/internal/files/resultdir"
 	"github.com/shardfeed/shardfeed/shards/internal/discover/filelist"
+	"github.com/shardfeed/shardfeed/shards/internal/format"
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
@@ -42,19 +43,22 @@ func excludeJobRecords(files []source.File) []source.File {
 	return filelist.ExcludeNames(files, records)
 }
 
-// warnUnfinishedJobs warns about each listed directory of results whose job has not finished. Listings omit the
-// hidden marker, so it is looked up once per directory.
-func (s *search) warnUnfinishedJobs(ctx context.Context) {
+// checkUnfinishedJobs raises a doubt about each selected directory of results whose job has not finished. Listings
+// omit the hidden marker, so it is looked up once per directory.
+func (s *search) checkUnfinishedJobs(ctx context.Context, selected []source.File) {
 	isChecked := map[string]bool{}
-	for _, f := range source.Filter(s.files, func(f *source.File) bool { return isResultFile(*f) }) {
+	for _, f := range source.Filter(selected, func(f *source.File) bool { return isResultFile(*f) }) {
 		dir, _ := path.Split(f.Name)
 		if isChecked[dir] {
 			continue
 		}
 		isChecked[dir] = true
 		if _, err := source.Sibling(ctx, f, resultdir.Marker); err == nil { // runSearch reports a storage failure
-			s.warnAndRecord(ctx, fmt.Sprintf("%s: the job that writes these results is unfinished, as the file %s indicates, so rows may be "+
-				"missing; wait for the job, or run it again", cmp.Or(strings.TrimSuffix(dir, "/"), "."), resultdir.Marker))
+			s.doubt(format.Doubt{
+				Cause: fmt.Sprintf("%s: the job that writes these results is unfinished, as the file %s indicates, so rows may be missing",
+					cmp.Or(strings.TrimSuffix(dir, "/"), "."), resultdir.Marker),
+				Advice: "wait for the job, or run it again",
+			})
 		}
 	}
 }

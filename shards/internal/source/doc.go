@@ -35,7 +35,7 @@
 // that is already decoded can be opened offline (listing_cache.go).
 //
 // Object stores don't normalize keys, so data//b.jsonl may be a duplicate of data/b.jsonl. Keys that contain //, /./
-// or /../ after the listed path are therefore skipped with a warning, unless the path names their directory
+// or /../ after the listed path are therefore skipped and reported, unless the path names their directory
 // explicitly, as data/{,/} does. Only keys with the path's literal prefix are examined: data/part-* neither reads
 // data//part-1 nor warns about it.
 //

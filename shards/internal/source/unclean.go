@@ -13,7 +13,7 @@ import (
 // An object key is "unclean" if it is not a normalized file path: it contains //, /./ or /../, or ends in a slash.
 // Object stores don't normalize keys, so data/a and data//a are distinct objects, often with the same rows. But
 // format readers, indexes and saved states all treat names as paths. Listings therefore skip unclean keys, like
-// hidden files, unless the path names them explicitly. Unlike hidden files, they cause a warning.
+// hidden files, unless the path names them explicitly. Unlike hidden files, they are reported.
 
 func isUnclean(f File) bool { return f.hasUncleanKey }
 
@@ -24,21 +24,25 @@ func describeUnclean(files []File) string {
 	if unclean == nil {
 		return ""
 	}
-	name := unclean[0].Name
-	text := name + " is skipped because its name contains //, /./ or /../, or ends in a slash; rename it"
+	cause, advice := DescribeUncleanKey(unclean[0].Name)
 	if len(unclean) > 1 {
-		text = fmt.Sprintf("%d objects are skipped, such as %s, because their names contain //, /./ or /../, "+
-			"or end in a slash; rename them", len(unclean), name)
+		cause += fmt.Sprintf(" (%d objects are skipped)", len(unclean))
 	}
-	if dir, base := path.Split(name); !glob.IsUncleanElement(base) {
-		text += ", or specify the directory explicitly, as in " + dir
-	}
-	return text
+	return cause + "; " + advice
 }
 
-// dropUnclean removes the files whose keys are not normalized paths, such as a//b. If any of them may contain data,
-// it emits a warning prefixed with displayPath.
-func dropUnclean(ctx context.Context, displayPath string, files []File) []File {
+// DescribeUncleanKey says why listings skip the object with the given name, and how to read it.
+func DescribeUncleanKey(name string) (cause, advice string) {
+	advice = "rename it"
+	if dir, base := path.Split(name); !glob.IsUncleanElement(base) {
+		advice += ", or specify the directory explicitly, as in " + dir
+	}
+	return name + " is skipped because its name contains //, /./ or /../, or ends in a slash", advice
+}
+
+// dropUnclean removes the files whose keys are not normalized paths, such as a//b. It reports those that may
+// contain data to the listing's handler, or else in a warning prefixed with displayPath.
+func (l *listing) dropUnclean(ctx context.Context, displayPath string, files []File) []File {
 	if !slices.ContainsFunc(files, isUnclean) {
 		return files
 	}
@@ -51,8 +55,11 @@ func dropUnclean(ctx context.Context, displayPath string, files []File) []File {
 	mayBeData := func(f *File) bool {
 		return len(listedExts) == 0 || listedExts[path.Ext(f.Name)] || !IsAuxiliary(path.Base(f.Name))
 	}
-	if text := describeUnclean(Filter(files, mayBeData)); text != "" && !sessionOf(ctx).isRecheck {
-		remote.Warnf(ctx, "%s: %s", displayPath, text)
+	unclean := Filter(files, func(f *File) bool { return f.hasUncleanKey && mayBeData(f) })
+	if l.lost.Unclean != nil {
+		l.lost.Unclean(slices.Clone(unclean))
+	} else if unclean != nil && !sessionOf(ctx).isRecheck {
+		remote.Warnf(ctx, "%s: %s", displayPath, describeUnclean(unclean))
 	}
 	return slices.DeleteFunc(files, isUnclean)
 }
