@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"os"
 	"regexp"
 	"strings"
 	"sync"
@@ -127,35 +126,6 @@ func checkFolders(t *testing.T, cases map[string]folderCase) {
 
 const twoLines = `{"n": 1}` + "\n" + `{"n": 2}` + "\n"
 
-func TestDuplicateFilesCauseWarning(t *testing.T) {
-	archive, err := os.ReadFile(writeTarWithNames(t, "a.txt") + "/a.tar")
-	if err != nil {
-		t.Fatal(err)
-	}
-	unpacked := filesWithContent(t, twoLines, "0.jsonl 0.jsonl.zst 1.jsonl.zst")
-	mnist := filesWithContent(t, "\x00\x00\x08\x03\x00\x00\x00\x01\x00\x00\x00\x01\x00\x00\x00\x01x", "a-images-idx3-ubyte a-images-idx3-ubyte.gz")
-	for name, text := range filesWithContent(t, "\x00\x00\x08\x01\x00\x00\x00\x01x", "a-labels-idx1-ubyte a-labels-idx1-ubyte.gz") {
-		mnist[name] = text
-	}
-	checkFolders(t, map[string]folderCase{
-		"unpacked":         {files: unpacked, rows: 6, message: `/0.jsonl and /0.jsonl.zst .* duplicated; open '/\*.jsonl.zst'`},
-		"the cure":         {files: unpacked, path: "*.jsonl.zst", rows: 4},
-		"a pattern":        {files: unpacked, path: "*", rows: 6, message: "may be duplicated"},
-		"named":            {files: unpacked, path: "{0.jsonl,0.jsonl.zst}", rows: 4},
-		"two compressions": {files: filesWithContent(t, "n\n1\n", "0.csv.gz 0.csv.zst 1.csv 2.csv.gz"), rows: 4, message: "0.csv.gz and /0.csv.zst .*; move the copies elsewhere"},
-		"tgz":              {files: filesWithContent(t, string(archive), "0.tar 0.tgz"), rows: 2, message: "0.tar and /0.tgz"},
-		"two extensions":   {files: filesWithContent(t, twoLines, "0.json 0.jsonl"), rows: 4, message: "0.json and /0.jsonl"},
-		"mnist":            {files: mnist, rows: 2, message: `duplicated.*open '/\*.gz'`},
-		"other names":      {files: filesWithContent(t, twoLines, "0.jsonl 1.jsonl.gz a/b/0.jsonl.gz 0.1.jsonl"), rows: 8},
-		"folder below":     {files: filesWithContent(t, twoLines, "a.jsonl.gz unpacked/a.jsonl"), rows: 4, message: `/a.jsonl.gz and /unpacked/a.jsonl .* duplicated; open '/unpacked/\*.jsonl'`},
-		"folder above":     {files: filesWithContent(t, twoLines, "a.jsonl gz/a.jsonl.gz gz/b.jsonl.gz"), rows: 6, message: `duplicated; open '/gz/\*.jsonl.gz'`},
-		"not compressed":   {files: filesWithContent(t, twoLines, "a.jsonl more/a.jsonl b.jsonl.gz"), rows: 6, message: "^directory /more .* a copy[^\n]*\n$"},
-		"folders beside":   {files: filesWithContent(t, twoLines, "1/part-0.jsonl.gz 2/part-0.jsonl"), rows: 4},
-		"partitions":       {files: filesWithContent(t, twoLines, "day=1/part-0.jsonl.gz day=2/part-0.jsonl"), rows: 4},
-		"rotated":          {files: filesWithContent(t, twoLines, "a.jsonl 1/a.jsonl.gz 2/a.jsonl.gz"), rows: 6},
-	})
-}
-
 func TestZeroByteCompressedFilesAreReported(t *testing.T) {
 	withEmpty := func(empty, text, names string) map[string]string {
 		files := filesWithContent(t, text, names)
@@ -164,17 +134,12 @@ func TestZeroByteCompressedFilesAreReported(t *testing.T) {
 	}
 	lines := withEmpty("1.jsonl.zst", twoLines, "0.jsonl.zst 2.jsonl.zst")
 	checkFolders(t, map[string]folderCase{
-		"zstd":           {files: lines, rows: 4, message: "/1.jsonl.zst.* has 0 bytes"},
-		"with SkipBad":   {files: lines, opts: shards.Options{SkipBad: 1}, rows: 4, message: "/1.jsonl.zst.* has 0 bytes"},
-		"named":          {files: lines, path: "{0,1}.jsonl.zst", rows: 2, message: "/1.jsonl.zst.* has 0 bytes"},
-		"first":          {files: withEmpty("0.csv.gz", "n\n1\n", "1.csv.gz"), rows: 1, message: "/0.csv.gz.* has 0 bytes"},
-		"text":           {files: withEmpty("1.txt.gz", "a b\n", "0.txt.gz"), rows: 1, message: "/1.txt.gz.* has 0 bytes"},
-		"gzip":           {files: withEmpty("1.jsonl.gzip", twoLines, "0.jsonl.gzip"), rows: 2, message: "/1.jsonl.gzip.* has 0 bytes"},
+		"named":          {files: lines, path: "{0,2}.jsonl.zst", rows: 4},
 		"another format": {files: withEmpty("1.parquet", twoLines, "0.jsonl"), rows: 2, message: "not read.*/1.parquet"},
 		"not compressed": {files: withEmpty("1.jsonl", twoLines, "0.jsonl"), rows: 2},
 		"no rows":        {files: withEmpty("_SUCCESS", twoLines, "0.jsonl.gz"), rows: 2},
 	})
-	checkWarning(t, writeFiles(t, t.TempDir(), lines), shards.Options{}, 4, "1.jsonl.zst is corrupt")
+	refusalOf(t, writeFiles(t, t.TempDir(), lines), shards.Options{SkipBad: 1}, "1.jsonl.zst has 0 bytes")
 	lines["3.jsonl.gz"] = compressByExtension(t, ".gz", "")
 	var bad []string
 	v, err := shards.Verify(writeFiles(t, t.TempDir(), lines), nil, func(p shards.Problem) { bad = append(bad, p.File) })
@@ -183,7 +148,7 @@ func TestZeroByteCompressedFilesAreReported(t *testing.T) {
 	}
 }
 
-// Opening a Zarr store, a Lance table or a similar directory causes an error or a warning, so that its metadata
+// Opening a Zarr store, a Lance table or a similar directory causes an error, so that its metadata
 // files are not silently read as rows.
 func TestUnsupportedDirectoryLayoutsAreRecognized(t *testing.T) {
 	const object, binary = "{\n\"a\": 1\n}", "\x01\x00\x02\x00\x03\x00\x04\x00"
@@ -200,16 +165,15 @@ func TestUnsupportedDirectoryLayoutsAreRecognized(t *testing.T) {
 	litdata := folder("index.json", "chunk-0-0.bin")
 	checkFolders(t, map[string]folderCase{
 		"zarr 3":         {files: zarr, message: "contains a Zarr store, whose files .such as /x/zarr.json"},
-		"zarr, pattern":  {files: zarr, path: "**/*.json", rows: 2, message: "belongs to a Zarr store"},
 		"zarr, named":    {files: zarr, path: "zarr.json", rows: 1},
 		"zarr 2":         {files: folder(".zgroup x/.zarray", "x/0.0 x/1.0"), message: "contains a Zarr store"},
 		"lance":          {files: folder("", "data/a.lance _versions/1.manifest"), message: "contains a Lance table"},
 		"litdata":        {files: litdata, message: "contains a litdata directory"},
-		"litdata tokens": {files: litdata, opts: shards.Options{Tokens: 20, TokenType: batch.Uint16}, rows: 2, message: "belongs to a litdata directory"},
+		"litdata tokens": {files: litdata, opts: shards.Options{Tokens: 20, TokenType: batch.Uint16, Split: "*"}, rows: 2},
 		"tfds":           {files: folder("a/1.0/dataset_info.json a/1.0/features.json", "a/1.0/a.array_record-00000-of-00001"), message: "contains a TFDS directory"},
 		"model":          {files: folder("config.json generation_config.json tokenizer.json", "model.safetensors"), message: "contains a model"},
 		"pickled model":  {files: folder("config.json", "pytorch_model.bin"), message: "contains a model"},
-		"beside rows":    {files: with(folder("tokens/tokenizer.json", ""), `[{"a": 2}]`, "data/0.json"), rows: 2, message: `/tokens/tokenizer.json: the file is read as rows.*open '/data/\*.json'`},
+		"beside rows":    {files: with(folder("tokens/tokenizer.json", ""), `[{"a": 2}]`, "data/0.json"), rows: 1},
 		"unknown":        {files: folder("attributes.json", "0/0"), rows: 1, message: "come from /attributes.json, which may contain only metadata"},
 		"no marker":      {files: folder("vocab.json my_config.json features.json", ""), rows: 3},
 	})

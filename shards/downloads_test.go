@@ -49,59 +49,6 @@ func distinctImages(growth int, dirs ...string) map[string]string {
 	return files
 }
 
-func TestDownloadThatContainsACopyOfItself(t *testing.T) {
-	long.Test(t)
-	classes := distinctImages(1, "healthy", "infected")
-	splits := distinctImages(1, "train/NORMAL", "train/SICK", "test/NORMAL", "test/SICK")
-	tables := map[string]string{"train.csv": "x\n1\n2\n", "test.csv": "x\n3\n"}
-	for name, c := range map[string]struct {
-		files          map[string]string
-		original, copy string // the directories that files are written to
-		reported       string // the directory that the warning names
-		split          string
-		rows           int
-	}{
-		"classes":          {classes, "", "cells", "cells", "", 6},
-		"equal sizes":      {distinctImages(0, "healthy", "infected"), "", "cells", "cells", "", 6},
-		"wrapped":          {classes, "Leaves", "more/Leaves", "more", "", 6},
-		"two levels":       {classes, "", "archive/cells", "archive/cells", "", 6},
-		"side by side":     {classes, "leaves", "plants", "plants", "", 6},
-		"one split":        {splits, "", "scans", "scans", "train", 6},
-		"all splits":       {splits, "", "scans", "scans", "all", 12},
-		"tables":           {map[string]string{"a.csv": "x\n1\n", "b.csv": "x\n2\n"}, "", "sales", "sales", "", 2},
-		"split of tables":  {tables, "", "sales", "sales", "train", 2},
-		"splits of tables": {tables, "", "sales", "sales", "all", 3},
-	} {
-		t.Run(name, func(t *testing.T) {
-			dir, opts := filepath.ToSlash(t.TempDir()), shards.Options{Split: c.split}
-			writeFiles(t, path.Join(dir, c.original), c.files)
-			writeFiles(t, path.Join(dir, c.copy), c.files)
-			reported := path.Join(dir, c.reported)
-			checkWarningEverywhere(t, dir, opts, 2*c.rows, fmt.Sprintf("open '%s' instead, or move that directory out", reported))
-			checkWarningEverywhere(t, reported, opts, c.rows, "")
-			if err := os.RemoveAll(reported); err != nil {
-				t.Fatal(err)
-			}
-			checkWarningEverywhere(t, dir, opts, c.rows, "")
-		})
-	}
-}
-
-func TestRemoteDownloadThatContainsACopyOfItself(t *testing.T) {
-	dir := writeFiles(t, t.TempDir(), map[string]string{"a.csv": "x\n1\n", "sales/a.csv": "x\n1\n"})
-	checkWarning(t, startMockBucket(t, dir, asStored).url, shards.Options{}, 2, "/sales' instead")
-}
-
-// A directory that also contains files of its own must not be removed, so the advice differs.
-func TestPartialCopy(t *testing.T) {
-	dir := writeFiles(t, t.TempDir(), map[string]string{"a.csv": "x\n1\n", "new/a.csv": "x\n1\n", "new/b.csv": "x\n2\n"})
-	checkWarningEverywhere(t, dir, shards.Options{}, 3, "keep only one copy of each file")
-	if err := os.Remove(dir + "/new/a.csv"); err != nil {
-		t.Fatal(err)
-	}
-	checkWarningEverywhere(t, dir, shards.Options{}, 2, "")
-}
-
 func TestReusedFileNamesAreNotCopies(t *testing.T) {
 	for _, dirs := range []string{"cat dog", "cat dog/adult dog/young", "cat dog dog/young", "ann/no ann/yes bob/no bob/yes", "a b more/a more/b"} {
 		for growth := range 2 {
@@ -129,22 +76,6 @@ func TestEqualFilesInOtherPartitionsAreNotCopies(t *testing.T) {
 
 func dvcFile(target string) string {
 	return "outs:\n- md5: " + strings.Repeat("7e", 16) + "\n  size: 48213\n  hash: md5\n  path: " + target + "\n"
-}
-
-func TestDVCTargetThatWasNotPulled(t *testing.T) {
-	for target, file := range map[string]string{"2026.csv": "2026.csv", "2026": "2026/a.csv", "2025": "2025/a.csv"} {
-		dir := writeFiles(t, t.TempDir(), map[string]string{
-			"2025.csv": "x\n1\n2\n", "2025.csv.dvc": dvcFile("2025.csv"), target + ".dvc": dvcFile(target),
-		})
-		checkWarningEverywhere(t, dir, shards.Options{}, 2, target+" is missing")
-		checkWarning(t, startMockBucket(t, dir, asStored).url, shards.Options{}, 2, "run dvc pull")
-		checkWarningEverywhere(t, dir+"/2025.csv", shards.Options{}, 2, "")
-		checkWarningEverywhere(t, writeFiles(t, dir, map[string]string{file: "x\n3\n"}), shards.Options{}, 3, "")
-	}
-	_, warnings, err := readAllWithWarnings(t, writeFiles(t, t.TempDir(), map[string]string{"a.csv.dvc": dvcFile("a.csv")}), shards.Options{})
-	if err == nil || !strings.Contains(fmt.Sprint(warnings), "run dvc pull") {
-		t.Errorf("without any data: got %q and %v; want an error, and a warning about DVC", warnings, err)
-	}
 }
 
 func TestDVCFilesThatHideNoRowsAreQuiet(t *testing.T) {

@@ -116,7 +116,7 @@ func openOutput(t *testing.T, path string) (rows int, warnings []string) {
 	return data.Len(), warnings
 }
 
-func TestOnlyUnfinishedOutputWarns(t *testing.T) {
+func TestUnfinishedOutputIsRefused(t *testing.T) {
 	j := newJob(t, 17)
 	j.reading.GlobalBatch = 12
 	write := func(stopAt int) error {
@@ -133,9 +133,18 @@ func TestOnlyUnfinishedOutputWarns(t *testing.T) {
 	paths := []string{j.out, j.out + "/*", j.out + "/*.jsonl", j.out + "/rank-{0..11}.jsonl", filepath.Dir(j.out)}
 	checkErrorContains(t, write(1), "interrupted")
 	for _, path := range paths {
-		if rows, warnings := openOutput(t, path); rows != 12 || len(warnings) != 1 || !strings.Contains(warnings[0], "unfinished") {
-			t.Errorf("%s has %d rows and the warnings %q, want 12 and one about the unfinished job", path, rows, warnings)
+		var cfg pipeline.Config
+		if !strings.Contains(path, "{") { // a list of files is read as it is
+			_, err := pipeline.Open(t.Context(), path, cfg)
+			checkErrorContains(t, err, "unfinished")
+			cfg.Split = "*"
 		}
+		data, err := pipeline.Open(t.Context(), path, cfg)
+		must(t, err)
+		if data.Len() != 12 {
+			t.Errorf("%s has %d rows, want the 12 that were written", path, data.Len())
+		}
+		must(t, data.Close())
 	}
 	for range 2 { // a finished job stays finished
 		must(t, write(-1))
