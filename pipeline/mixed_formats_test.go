@@ -67,26 +67,15 @@ func singleValueNPY(descr string) string {
 	return string(binary.LittleEndian.AppendUint64([]byte("\x93NUMPY\x01\x00\x76\x00"+header), 5))
 }
 
-func TestConcatWarnsAboutTimestampsMixedWithIntegers(t *testing.T) {
-	var warnings []string
-	opts := shards.Options{Warn: func(message string) { warnings = append(warnings, message) }}
-	b := readConcatenatedRows(t, opts, []int{0, 1, 2}, "at.npy", singleValueNPY("<M8[s]"), singleValueNPY("<M8[ms]"), singleValueNPY("<i8"))
-	if got := batch.Append([]int64(nil), b.Layout.At(b.Slab, 0)); !slices.Equal(got, []int64{5000, 5, 5}) {
-		t.Errorf("timestamps = %v, want [5000 5 5]", got)
+func TestConcatRefusesTimestampsMixedWithIntegers(t *testing.T) {
+	seconds, milliseconds := singleValueNPY("<M8[s]"), singleValueNPY("<M8[ms]")
+	config := pipeline.Config{BatchSize: 1, Options: shards.Options{Cache: t.TempDir()}}
+	_, err := concatFiles(t, "at.npy", seconds, milliseconds, singleValueNPY("<i8")).Open(t.Context(), config)
+	if err == nil || !strings.Contains(err.Error(), "plain numbers of an unknown unit in source 2") {
+		t.Errorf("got error %v, want one about plain numbers in source 2", err)
 	}
-	if len(warnings) != 1 || !strings.Contains(warnings[0], "plain numbers in source 2") {
-		t.Errorf("warnings = %q, want one about plain numbers in source 2", warnings)
-	}
-}
-
-func TestMatrixRejectsTimestampsWithDifferentUnits(t *testing.T) {
-	opts := shards.Options{Cache: t.TempDir(), Matrices: map[string][]string{"x": nil}}
-	data := concatFiles(t, "at.npy", singleValueNPY("<M8[s]"), singleValueNPY("<M8[ms]"))
-	p, err := data.Open(t.Context(), pipeline.Config{BatchSize: 2, Options: opts})
-	if err == nil {
-		p.Close()
-	}
-	if err == nil || !strings.Contains(err.Error(), "is read into a matrix") {
-		t.Fatalf("the error is %v, want one about times in a matrix", err)
+	b := readConcatenatedRows(t, shards.Options{}, []int{0, 1, 2}, "at.npy", seconds, milliseconds, seconds)
+	if got := batch.Append([]int64(nil), b.Layout.At(b.Slab, 0)); !slices.Equal(got, []int64{5000, 5, 5000}) {
+		t.Errorf("with times in all sources, timestamps = %v, want [5000 5 5000]", got)
 	}
 }

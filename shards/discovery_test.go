@@ -184,8 +184,17 @@ func TestHuggingFaceConfigSelectsFiles(t *testing.T) {
 		t.Error(err)
 	}
 	opts.Config = "en"
-	if rows, err := readFirstColumn(t, converted, opts); rows != "1" {
-		t.Errorf("config en: got rows %q, error %v; want row 1", rows, err)
+	_, err := readFirstColumn(t, converted, opts)
+	advice := regexp.MustCompile(`partial-holdout/ is partial.*open '(.*)' instead`).FindStringSubmatch(fmt.Sprint(err))
+	if advice == nil {
+		t.Fatalf("got error %v, want one about the partial split", err)
+	}
+	if rows, err := readFirstColumn(t, advice[1], shards.Options{Cache: opts.Cache, Split: "*"}); rows != "1" {
+		t.Errorf("%s: got rows %q, error %v; want row 1", advice[1], rows, err)
+	}
+	opts.Split = "train"
+	if rows, err := readFirstColumn(t, converted, opts); rows != "2" {
+		t.Errorf("the complete split: got rows %q, error %v; want row 2", rows, err)
 	}
 }
 
@@ -229,8 +238,7 @@ func TestMergedMDSIndexDeterminesShardOrder(t *testing.T) {
 	})
 }
 
-// Opening the directory of a Delta, Iceberg or Hudi table fails if the table's metadata shows that reading all its
-// Parquet files would return the wrong rows.
+// The log of a Delta table selects its files. Those of Iceberg and Hudi must confirm that all files are live.
 func TestDeltaIcebergAndHudiMetadataIsChecked(t *testing.T) {
 	const files, added = "k=1/a.parquet k=1/b.parquet", `{"add": {"path": "k%3D1/a.parquet"}}` + "\n" + `{"add": {"path": "k=1/b.parquet"}}`
 	const removed = `{"remove": {"path": "k=1/a.parquet"}}`
@@ -252,18 +260,18 @@ func TestDeltaIcebergAndHudiMetadataIsChecked(t *testing.T) {
 	hudi := map[string]string{".hoodie/100.commit": "{}", ".hoodie/timeline/200_201.commit": "{}"}
 	checkDiscoveryCases(t, []discoveryCase{
 		{files: files, texts: delta("{}"), rows: "0 1"},
-		{files: files, texts: delta(removed), message: "Delta.*a.parquet is not part of table version 1"},
-		{files: files, texts: delta(removed), path: "k=1", message: "Delta"},
-		{files: files, texts: delta(removed), path: "**/*.parquet", rows: "0 1", message: "Delta"},
+		{files: files, texts: delta(removed), rows: "1"},
+		{files: files, texts: delta(removed), path: "k=1", rows: "1"},
+		{files: files, texts: delta(removed), path: "**/*.parquet", rows: "1"},
 		{files: files, texts: delta(removed), split: "*", rows: "0 1"},
 		{files: "k=1/b.parquet", texts: delta(removed), rows: "0"},
-		{files: "k=1/b.parquet", texts: delta("{}"), message: "a.parquet is missing"},
+		{files: "k=1/b.parquet", texts: delta("{}"), message: "missing.*a.parquet"},
 		{files: files, texts: delta(`{"add": {"path": "k=1/a.parquet", "deletionVector": {}}}` + removed), message: "deletion vector"},
 		{files: files, texts: delta(`{"metaData": {"configuration": {"delta.columnMapping.mode": "name"}}}`), message: "column mapping"},
 		{files: files, texts: delta(`{"add`), message: "01.json"},
 		{files: files, texts: map[string]string{"_delta_log/01.json": added}, message: "is missing version 0"},
 		{files: "k=1/a.parquet", texts: checkpoint, rows: "0"},
-		{files: files, texts: checkpoint, message: "b.parquet is not part of table version 10"},
+		{files: files, texts: checkpoint, rows: "0"},
 		{files: two, texts: iceberg(2, 0), rows: "0 1"},
 		{texts: iceberg(0, 0), message: "without data files"},
 		{files: two, texts: iceberg(1, 0), message: "Iceberg"},

@@ -6,13 +6,13 @@ import (
 	"errors"
 	"fmt"
 	"iter"
-	"log/slog"
 	"math"
 	"slices"
 	"strings"
 	"sync"
 
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/base/fault"
 	"github.com/shardfeed/shardfeed/internal/remote/redact"
 	"github.com/shardfeed/shardfeed/internal/value"
 	"github.com/shardfeed/shardfeed/shards/internal/discover"
@@ -23,9 +23,10 @@ import (
 // which fields an object has. It reopens the files with Options.Whole, and writes an additional "exact" column with
 // the original values of each affected top-level field. See value.Meaning.
 type exactCopier struct {
-	path      string
-	wholeOpts Options // reads the original values, without filling, padding or truncation
-	flatOpts  Options // the options of the table being copied
+	path         string
+	wholeOpts    Options // reads the original values, without filling, padding or truncation
+	flatOpts     Options // the options of the table being copied
+	hasRichTypes bool    // whether the files can contain types that JSON lacks
 
 	mu       sync.Mutex
 	isOpen   bool
@@ -57,7 +58,7 @@ func newExactCopier(t *Table, path string, found *discover.Found, opts Options) 
 	if !typed && !nested || opts.Whole {
 		return nil
 	}
-	return &exactCopier{path: path, wholeOpts: t.wholeOptions(opts), flatOpts: opts}
+	return &exactCopier{path: path, wholeOpts: t.wholeOptions(opts), flatOpts: opts, hasRichTypes: typed}
 }
 
 // wholeOptions derives from opts the options for reopening the files of t with Options.Whole, which reads the
@@ -85,11 +86,6 @@ func (x *exactCopier) open(ctx context.Context, flat *Table) error {
 	}
 	defer all.Close()
 	x.keys, x.meanings = nil, map[string]string{}
-	if all.Len() != flat.Len() { // SkipBad skipped different rows in the two tables
-		x.warnIfLossy(all)
-		x.isOpen = true
-		return nil
-	}
 	opts := x.wholeOpts
 	opts.Columns, opts.Matrices = nil, nil
 	for i, c := range all.columns {
@@ -119,6 +115,13 @@ func (x *exactCopier) open(ctx context.Context, flat *Table) error {
 				continue
 			}
 		}
+		if all.Len() != flat.Len() { // SkipBad skipped different rows in the two tables, so they cannot be joined
+			if keepsValue := isSingleColumn && flat.columns[key.columns[0]].Kind == "json" && !x.hasRichTypes; keepsValue {
+				continue
+			}
+			return fault.Optionf("shards: %s: cannot copy column %q with its original type, because some rows can be read only as whole values, "+
+				"but not into batches; repair or remove the bad rows, or omit the column from Options.Columns", redact.Path(x.path), c.Name)
+		}
 		exact := value.Meaning{Exact: true, Key: c.Name}
 		nulls, err := inferNullHandling(ctx, all, i)
 		if err != nil {
@@ -147,21 +150,6 @@ func (x *exactCopier) open(ctx context.Context, flat *Table) error {
 		return nil
 	}
 	return x.whole.Follow(x.epoch)
-}
-
-// warnIfLossy warns that the copy will not preserve times, decimals and nested objects, if the given table has
-// columns that may contain them.
-func (x *exactCopier) warnIfLossy(table *Table) {
-	if !slices.ContainsFunc(table.columns, func(c Column) bool { return c.Kind == "value" || c.Kind == "json" }) {
-		return
-	}
-	message := redact.Path(x.path) + ": some rows cannot be read into batches, so the copy uses the column types of batches: " +
-		"times and decimals become numbers, and objects are flattened; to keep the original types, repair or remove the bad rows"
-	if x.flatOpts.Warn == nil {
-		slog.Warn(message)
-	} else {
-		x.flatOpts.Warn(message)
-	}
 }
 
 // padsOrTruncates reports whether the table's options may pad or truncate the lists in column c.

@@ -14,20 +14,19 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// openForWarnings opens and closes a dataset, and returns its warnings.
-func openForWarnings(t *testing.T, path string) string {
+// checkOpen opens a dataset. It must fail with an error that contains cause, or succeed if cause is empty.
+func checkOpen(t *testing.T, path, cause string) {
 	t.Helper()
-	var warnings []string
-	opts := shards.Options{Cache: t.TempDir(), Timeout: time.Millisecond, Warn: func(message string) { warnings = append(warnings, message) }}
-	table, err := shards.Open(path, opts)
-	if err != nil {
-		t.Fatal(err)
+	table, err := shards.Open(path, shards.Options{Cache: t.TempDir(), Timeout: time.Millisecond, Warn: func(string) {}})
+	if err == nil {
+		table.Close()
 	}
-	table.Close()
-	return strings.Join(warnings, "\n")
+	if (err == nil) != (cause == "") || err != nil && !strings.Contains(err.Error(), cause) {
+		t.Errorf("opening %s: got error %v, want %q", path, err, cause)
+	}
 }
 
-// A forbidden directory never makes Open fail. It causes a warning only if it may describe the dataset.
+// A forbidden directory makes Open fail only if it may describe the dataset.
 func TestForbiddenDirectories(t *testing.T) {
 	needs.Unix(t, "permissions of directories")
 	if os.Geteuid() == 0 {
@@ -36,14 +35,15 @@ func TestForbiddenDirectories(t *testing.T) {
 	for _, c := range []struct {
 		forbidden, path string
 		mode            os.FileMode
-		warns           bool
+		cause           string
 	}{
-		{"table/data/_delta_log", "table/data", 0, true},
-		{"table/data/_delta_log", "table/data/*.parquet", 0, true},
-		{"table/data/lost+found", "table/data", 0, false},
-		{"table/metadata", "table/data/*.parquet", 0, false},
-		{"table", "table/data/*.parquet", 0o100, false},
-		{"table/data", "table/data/part-0-tid-1-a.parquet", 0o100, false},
+		{"table/data/_delta_log", "table/data", 0, "permission denied"},
+		{"table/data/_delta_log", "table/data/*.parquet", 0, "permission denied"},
+		{"table/data/lost+found", "table/data", 0, ""},
+		{"table/data/_private", "table/data", 0, ""},
+		{"table/metadata", "table/data/*.parquet", 0, ""},
+		{"table", "table/data/*.parquet", 0o100, ""},
+		{"table/data", "table/data/part-0-tid-1-a.parquet", 0o100, ""},
 	} {
 		root := t.TempDir()
 		forbidden := filepath.Join(root, c.forbidden)
@@ -59,15 +59,13 @@ func TestForbiddenDirectories(t *testing.T) {
 			t.Fatal(err)
 		}
 		t.Cleanup(func() { os.Chmod(forbidden, 0o700) })
-		if got := openForWarnings(t, root+"/"+c.path); c.warns != strings.Contains(got, "permission denied") || !c.warns && got != "" {
-			t.Errorf("opening %s without access to %s: the warnings are %q", c.path, c.forbidden, got)
-		}
+		checkOpen(t, root+"/"+c.path, c.cause)
 	}
 }
 
-// A server's answer for an optional file causes a warning, unless it may mean that the file is absent.
+// A file that is named opens whatever the server answers for an optional file.
 func TestOptionalRemoteFiles(t *testing.T) {
-	for status, warns := range map[int]bool{http.StatusNotFound: false, http.StatusForbidden: false, http.StatusTeapot: true} {
+	for _, status := range []int{http.StatusNotFound, http.StatusForbidden, http.StatusTeapot} {
 		server := testserver.Start(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			if r.URL.Path != "/rank-0.jsonl" {
 				w.WriteHeader(status)
@@ -75,9 +73,7 @@ func TestOptionalRemoteFiles(t *testing.T) {
 			}
 			http.ServeContent(w, r, "", time.Unix(1e9, 0), strings.NewReader(`{"id":1}`+"\n"))
 		}))
-		if got := openForWarnings(t, server.URL+"/rank-0.jsonl"); warns != strings.Contains(got, http.StatusText(status)) || !warns && got != "" {
-			t.Errorf("with the status %d for the marker of an unfinished job, the warnings are %q", status, got)
-		}
+		checkOpen(t, server.URL+"/rank-0.jsonl", "")
 	}
 }
 
@@ -95,8 +91,7 @@ func TestBrokenLinkInTableLog(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, path := range []string{dir, dir + "/*.parquet"} {
-		if got := openForWarnings(t, path); !strings.Contains(got, "00000000000000000001.json") {
-			t.Errorf("opening %s: the warnings are %q, want one that names the link", path, got)
-		}
+		checkOpen(t, path, "00000000000000000001.json")
 	}
+	checkOpen(t, dir+"/part-0-tid-1-a.parquet", "")
 }

@@ -219,7 +219,7 @@ def test_warns_if_delta_partition_type_differs_from_schema(tmp_path, kind, value
 
 
 @pytest.mark.parametrize("names, differs", [(["id", "label"], True), (["id"], True), (["id", "y", "z"], False)])
-def test_warns_if_iceberg_column_was_renamed_or_dropped(tmp_path, names, differs):
+def test_raises_if_iceberg_column_was_renamed_or_dropped(tmp_path, names, differs):
     pq.write_table(pa.table({"id": [1], "y": [2]}), write_files(tmp_path, "data/0.parquet") / "data/0.parquet")
     schemas = [
         {"schema-id": version, "fields": [{"id": number, "name": name} for number, name in enumerate(columns)]}
@@ -227,7 +227,7 @@ def test_warns_if_iceberg_column_was_renamed_or_dropped(tmp_path, names, differs
     ]
     table = {"current-schema-id": 1, "schemas": schemas, "snapshots": [{"summary": {"total-data-files": "1"}}]}
     write_files(tmp_path, "metadata/v1.metadata.json", content=json.dumps(table).encode())
-    with warns_once('"y" was renamed, dropped') if differs else does_not_warn():
+    with pytest.raises(ValueError, match='"y" was renamed or dropped') if differs else does_not_warn():
         assert len(Dataset(tmp_path)) == 1
 
 

@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"github.com/shardfeed/shardfeed/internal/base/fault"
+	"github.com/shardfeed/shardfeed/internal/base/parallel"
 	"github.com/shardfeed/shardfeed/internal/files/inflight"
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
@@ -26,7 +27,11 @@ func (in input) companionFingerprint(ctx context.Context) (string, error) {
 		isListed[f.Name] = true
 	}
 	versions := make([]string, len(in.files))
-	err := inflight.FromContext(ctx).For(ctx, len(versions), 1, func(ctx context.Context, i int) error {
+	concurrency := 1
+	if in.isRemote() {
+		concurrency = parallel.Requests
+	}
+	err := inflight.FromContext(ctx).For(ctx, len(versions), concurrency, func(ctx context.Context, i int) error {
 		names := in.format.Companions(in.files[i].Name)
 		if in.isRemote() {
 			if len(names) == 0 || slices.ContainsFunc(names, func(name string) bool { return isListed[name] }) {

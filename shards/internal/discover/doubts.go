@@ -19,7 +19,7 @@ func (s *search) newChoice(splits splitFiles, selected []source.File) format.Cho
 		EveryFile:  s.Split == EveryFile,
 		AllSplits:  s.Split == allSplits,
 		NamedFiles: s.isExplicitFileList(),
-		HasLog:     len(s.tables) > 0,
+		HasLog:     s.hasTableLog(selected),
 	}
 	if len(splits) > 1 || slices.ContainsFunc(filelist.Subtract(s.files, source.Sorted(selected)), isData) {
 		c.ExactPath = sync.OnceValue(func() string { return s.patternFor(selected) })

@@ -5,18 +5,21 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"path"
 	"slices"
 	"strings"
 	"sync"
 
 	"github.com/shardfeed/shardfeed/internal/base/fault"
+	"github.com/shardfeed/shardfeed/internal/base/lazy"
 	"github.com/shardfeed/shardfeed/internal/files/slashpath"
+	"github.com/shardfeed/shardfeed/shards/internal/discover/tablelog"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
-// A search looks at many optional files, such as logs and markers. It continues if one cannot be read, because the
-// rows are usually right anyway. This file makes sure that such a failure is reported, whichever check has met it.
+// A search looks at many optional files, such as logs, cards and markers, and continues if one cannot be read. This
+// file makes sure that such a failure is reported, whichever check has met it.
 
 // failureLog records the storage failures during a search, and the warnings that may already describe them.
 type failureLog struct {
@@ -42,22 +45,61 @@ func (l *failureLog) watch(parent context.Context) context.Context {
 	})
 }
 
-// firstUnreported returns the first failure that neither a warning nor result mentions, or nil. result is the error of
-// the search s, which is nil if the search could not start.
-func (l *failureLog) firstUnreported(s *search, result error) error {
+// unreported returns the failures that neither a warning nor result mentions. result is the error of the search s,
+// which is nil if the search could not start.
+func (l *failureLog) unreported(s *search, result error) []error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if fault.IsStorageFailure(result) {
 		return nil
 	}
 	messages := append(slices.Clip(l.warnings), fmt.Sprint(result))
-	for _, err := range l.failures {
+	return slices.DeleteFunc(slices.Clone(l.failures), func(err error) bool {
 		isReported := slices.ContainsFunc(messages, func(message string) bool { return strings.Contains(message, err.Error()) })
-		if !isReported && (s == nil || !s.isForbiddenOutside(err)) {
+		return isReported || s != nil && s.isForbiddenOutside(err)
+	})
+}
+
+// reportFailures raises a doubt about d if one of failures may have hidden a file that describes the dataset.
+// Otherwise, or if the user has settled that doubt, it warns.
+func (s *search) reportFailures(ctx context.Context, d *Found, failures []error) error {
+	if i := slices.IndexFunc(failures, s.mayHideDescription); i >= 0 && d.Index == nil {
+		mayHaveLog := slices.ContainsFunc(d.Files, func(f source.File) bool { return tablelog.MayBelongToTable(&f) })
+		d.Choice.HasLog = d.Choice.HasLog || mayHaveLog
+		s.doubt(format.Doubt{
+			Cause:  fmt.Sprintf("%s: cannot read a file or directory that may affect which rows belong to the dataset: %v", s.path, failures[i]),
+			Advice: "make it readable, and try again",
+		})
+		if err := s.settleDoubts(d); err != nil {
 			return err
 		}
 	}
+	format.Warn(ctx, fmt.Sprintf("%s: cannot read a file or directory near the data, so it was not checked: %v", s.path, failures[0]))
 	return nil
+}
+
+// skippedDir matches a relative path in a directory that listings skip. logDir matches the logs among them.
+var (
+	skippedDir = lazy.Regexp(`(^|/)_`)
+	logDir     = lazy.Regexp(`(^|/)_(delta_log|spark_metadata|started_|committed_)`)
+)
+
+// mayHideDescription reports whether the storage failure err may concern a log, a dataset card or a marker.
+func (s *search) mayHideDescription(err error) bool {
+	if s.files[0].IsFromCachedListing() { // the server is unreachable, and whatever earlier runs have found is cached too
+		return false
+	}
+	message := err.Error()
+	if failed, ok := errors.AsType[*fs.PathError](err); ok {
+		rel := strings.TrimPrefix(cleanPath(failed.Path), s.base)
+		if skippedDir().MatchString(rel) && !logDir().MatchString(rel) {
+			return false
+		}
+	}
+	// A listed file is reported by its reader, or is not needed.
+	return !slices.ContainsFunc(s.files, func(f source.File) bool {
+		return strings.Contains(message, f.Name+":") && path.Base(f.Name) != "README.md"
+	})
 }
 
 // isForbiddenOutside reports whether err denies access to a local file that is not below the dataset's path. Users often
@@ -74,10 +116,4 @@ func (s *search) isForbiddenOutside(err error) bool {
 		return s.isExplicitFileList() // the directory of named files does not have to be listable
 	}
 	return !strings.HasPrefix(name, strings.TrimSuffix(base, "/")+"/")
-}
-
-// uncheckedWarning returns the warning for a dataset path that was searched despite the failure err.
-func uncheckedWarning(path string, err error) string {
-	return fmt.Sprintf("%s: cannot read a file or directory that may affect which rows belong to the dataset: %v; "+
-		"repair it, or move it away if it is unrelated", path, err)
 }

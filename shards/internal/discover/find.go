@@ -108,11 +108,12 @@ func runSearch(ctx context.Context, name string, opts Options, allConfigs bool) 
 		all, err = s.find(watched, allConfigs)
 		err = s.explainByAbsentFiles(err)
 	}
-	switch failure := failures.firstUnreported(s, err); {
-	case failure != nil && err != nil: // the failure may be the true cause
-		return nil, nil, fmt.Errorf("%w (this may be due to an earlier error: %w)", err, failure)
-	case failure != nil:
-		s.warnAndRecord(ctx, uncheckedWarning(s.path, failure))
+	switch unreported := failures.unreported(s, err); {
+	case len(unreported) == 0:
+	case err != nil: // the failure may be the true cause
+		return nil, nil, fmt.Errorf("%w (this may be due to an earlier error: %w)", err, unreported[0])
+	case len(all) > 0:
+		err = s.reportFailures(ctx, all[0], unreported)
 	}
 	for _, d := range all {
 		if d.Index == nil {
@@ -237,6 +238,8 @@ func (s *search) findInConfig(ctx context.Context, c config, seen map[string]boo
 	if foreign != nil {
 		s.unread = filelist.Subtract(s.unread, foreign)
 	}
+	s.checkTableLogs(ctx, d.Files)
+	s.checkPartialConversion(d.Files)
 	f := cmp.Or(d.Format, arrow.Format)
 	f.WarnUnused(ctx, s.Format, d.Files)
 	isOrderedByName := !f.Folder && !f.HasManifest && !s.Streaming
@@ -284,7 +287,7 @@ func (s *search) findInConfig(ctx context.Context, c config, seen map[string]boo
 	if f.ArchiveClasses != nil {
 		s.warnIfArchiveClassesDiffer(ctx, &d, splits)
 	}
-	return &d, s.checkTableLogs(ctx, &d)
+	return &d, nil
 }
 
 // updateUnread updates s.unread with the files of c that are neither read nor part of an unselected split. selected

@@ -36,6 +36,9 @@ type snapshot struct {
 	streamFiles []byte // a stream's file names and sizes; see encodeStreamFiles
 	// required stores Found.Required, so that a table has the same rows when it is reopened with different columns.
 	required []string
+	// outdated contains the entries of the files that the logs of tables have excluded, after one byte that keeps it
+	// from being empty. It is nil if no log was applied.
+	outdated []byte
 }
 
 // fingerprint contains the hashes used to detect whether a dataset's selected files have changed.
@@ -56,6 +59,7 @@ const (
 const (
 	streamFilesTag = "streamed"
 	requiredTag    = "required"
+	outdatedTag    = "outdated"
 )
 
 func appendSection(data []byte, tag string, content []byte) []byte {
@@ -94,6 +98,9 @@ func parseSnapshot(data []byte) (s snapshot, err error) {
 	} else if required != nil {
 		s.required = strings.Split(string(required), "\x00")
 	}
+	if s.outdated, data, err = cutSection(data, outdatedTag); err != nil {
+		return s, err
+	}
 	n, err := binary.Decode(data, binary.LittleEndian, &s.fingerprint)
 	if err != nil || (len(data)-n)%entrySize != 0 {
 		return s, corruptSnapshotError()
@@ -105,6 +112,7 @@ func parseSnapshot(data []byte) (s snapshot, err error) {
 func (s snapshot) encode() []byte {
 	data := appendSection(nil, streamFilesTag, s.streamFiles)
 	data = appendSection(data, requiredTag, []byte(strings.Join(s.required, "\x00")))
+	data = appendSection(data, outdatedTag, s.outdated)
 	data, _ = binary.Append(data, binary.LittleEndian, s.fingerprint) // cannot fail: all fields have a fixed size
 	return append(data, s.entries...)
 }
@@ -127,6 +135,7 @@ type snapshotRecorder struct {
 	cleanDir string    // dir in the cleaned form used in listings
 	previous *snapshot // the snapshot to compare against, or nil
 	entries  []byte
+	outdated []byte // see snapshot.outdated
 	isStream bool
 }
 
@@ -201,6 +210,24 @@ func (r *snapshotRecorder) recordListing(ctx context.Context, files []source.Fil
 	return files, nil
 }
 
+// recordOutdated records the files that the logs of tables do not count.
+func (r *snapshotRecorder) recordOutdated(files []source.File) {
+	r.outdated = append([]byte{0}, r.encodeEntries(files)...)
+}
+
+// outdatedEarlier returns those of files that were outdated when the previous snapshot was taken, so that later commits
+// change nothing. ok is false if there is no such record for opts.
+func (r *snapshotRecorder) outdatedEarlier(files []source.File, opts Options) (outdated []source.File, ok bool) {
+	if r.previous == nil || len(r.previous.outdated)%entrySize != 1 || r.previous.Choice != hashSelection(opts) {
+		return nil, false
+	}
+	known := snapshot{entries: r.previous.outdated[1:]}.versions()
+	return source.Filter(files, func(f *source.File) bool {
+		_, ok := known[r.nameHash(f)&^versionBits]
+		return ok
+	}), true
+}
+
 // recordResult sets d.Snapshot. It returns an error if the files selected in d do not match the previous snapshot.
 func (r *snapshotRecorder) recordResult(d *Found, opts Options) error {
 	if r.isStream && r.previous != nil && r.previous.Choice == hashSelection(opts) {
@@ -215,7 +242,7 @@ func (r *snapshotRecorder) recordResult(d *Found, opts Options) error {
 	if r.previous != nil && r.previous.Choice == hashSelection(opts) {
 		d.Required = r.previous.required
 	}
-	current := snapshot{fingerprint: r.computeFingerprint(read, opts), entries: r.entries, required: d.Required}
+	current := snapshot{fingerprint: r.computeFingerprint(read, opts), entries: r.entries, outdated: r.outdated, required: d.Required}
 	if r.isStream {
 		current.streamFiles = r.encodeStreamFiles(d)
 	}

@@ -21,7 +21,7 @@ func TestTableLogsIgnoreDirectoryNames(t *testing.T) {
 		}
 	}
 	for name, want := range map[string]string{
-		"http_logs/day=1":                       "Delta table",
+		"http_logs/day=1":                       "has no current rows",
 		"my_metadata":                           "Iceberg table without data files",
 		"my_metadata/metadata":                  "",
 		"my_metadata/*/*.metadata.json":         "",

@@ -135,22 +135,23 @@ func layoutWorkloads(t *testing.T) []workload {
 
 // tableLogWorkloads reads tables whose log says that a file is outdated.
 func tableLogWorkloads() []workload {
-	const warning, job1, job2 = "may return wrong rows", "part-00000-tid-1-a-0-1-c000.parquet", "part-00000-tid-2-a-0-1-c000.parquet"
+	const oneRow, refusal = `"rows":1,`, "may return wrong rows"
+	const job1, job2 = "part-00000-tid-1-a-0-1-c000.parquet", "part-00000-tid-2-a-0-1-c000.parquet"
 	databricks := files{job1: parquetFile(1), job2: parquetFile(2), "_started_1": "", "_started_2": "", "_committed_1": `{"added":["` + job1 + `"]}`}
 	spark := files{"a.parquet": parquetFile(1), "b.parquet": parquetFile(2), "_spark_metadata/0": "v1\n" + `{"path":"file:///a.parquet","action":"add"}`}
 	hudi := files{"g_0-1-1_1.parquet": parquetFile(1), "g_0-1-1_2.parquet": parquetFile(2), ".hoodie/1.commit": "{}", ".hoodie/2.commit": "{}"}
 	iceberg := files{"data/00000000-0000-0000-0000-000000000000.parquet": parquetFile(1),
 		"metadata/v1.metadata.json": `{"current-snapshot-id":1,"snapshots":[{"snapshot-id":1,"summary":{"total-data-files":"2"}}]}`}
 	tables := []workload{
-		reading("delta", deltaTable(""), "data", warning),
-		reading("delta_pattern", deltaTable(""), "data/*.parquet", warning),
-		reading("delta_partition", deltaTable("y=1/"), "data/y=1/*.parquet", warning),
-		reading("hudi", hudi, "data", warning),
-		reading("iceberg_pattern", iceberg, "data/data/*.parquet", warning),
-		reading("spark", spark, "data", warning),
-		reading("databricks", databricks, "data/*.parquet", warning),
+		reading("delta", deltaTable(""), "data", oneRow),
+		reading("delta_pattern", deltaTable(""), "data/*.parquet", oneRow),
+		reading("delta_partition", deltaTable("y=1/"), "data/y=1/*.parquet", oneRow),
+		reading("hudi", hudi, "data", refusal),
+		reading("iceberg_pattern", iceberg, "data/data/*.parquet", refusal),
+		reading("spark", spark, "data", oneRow),
+		reading("databricks", databricks, "data/*.parquet", oneRow),
 	}
-	tables[0].fails, tables[3].fails = true, true
+	tables[3].fails, tables[4].fails = true, true
 	tables[2].datasetDir, tables[4].datasetDir = "data/y=1", "data/data"
 	return tables
 }

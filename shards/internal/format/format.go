@@ -85,16 +85,12 @@ type Format struct {
 	// of them needs to exist.
 	Companions func(name string) []string
 	// ChecksRemoteCompanions indicates that the cache also looks up the companions of remote files whenever it is
-	// opened. That costs requests for each file, so it suits only formats whose datasets have few files.
+	// opened. That may cost a request for each file, so it suits only formats whose files are large.
 	ChecksRemoteCompanions bool
 
 	// Native indicates that the files are Arrow files, which may be accompanied by the manifest and row lengths that
 	// shards.Writer saves.
 	Native bool
-
-	// TableLogs indicates that the files may belong to a table whose transaction log lists the live files, as in
-	// Delta Lake.
-	TableLogs bool
 
 	// Wids indicates that the files' row counts may come from a shard list in the format of WebDataset's widsindex.
 	Wids bool

@@ -3,9 +3,7 @@ package source
 import (
 	"context"
 
-	"github.com/shardfeed/shardfeed/internal/base/lazy"
 	"github.com/shardfeed/shardfeed/shards/internal/source/hub"
-	"github.com/shardfeed/shardfeed/shards/internal/source/internal/remote"
 )
 
 // hubBackend is the backend for the Hugging Face Hub.
@@ -33,19 +31,4 @@ func (h *hubBackend) sibling(ctx context.Context, f File, name string) (File, er
 
 func (h *hubBackend) open(ctx context.Context, f File) (Reader, error) {
 	return openRemote(ctx, h, f, &h.latency), nil
-}
-
-var partialSplit = lazy.Regexp(`^hf://.*@.*parquet/(.*/)?partial(-[^/]+)?/`)
-
-// warnPartialSplits warns about each dataset split that the Hugging Face Hub has only partially converted to Parquet.
-// files must be sorted by name.
-func warnPartialSplits(ctx context.Context, files []File) {
-	last := ""
-	for _, f := range files {
-		if dir := partialSplit().FindString(f.Name); dir != "" && dir != last {
-			last = dir
-			remote.Warnf(ctx, "%s is partial: the Hub converts only the first 5 GB of a large split to Parquet; "+
-				"to read all rows, open the dataset's original files instead", dir)
-		}
-	}
 }

@@ -37,23 +37,43 @@ type cachedFile struct {
 // findAllWithFallback lists the remote files that match each of names, and caches the result on disk. If the server
 // is unreachable, it returns the previously cached listing. path is used only in the warning.
 func (l *listing) findAllWithFallback(ctx context.Context, path string, names []string) ([][]File, error) {
-	return withCachedListing(ctx, path, names, "", func(ctx context.Context) ([][]File, error) { return l.findAll(ctx, names) })
+	return withCachedListing(ctx, path, names, "", func(ctx context.Context) ([][]File, error) {
+		found, err := l.findAll(ctx, names)
+		l.isCached = err != nil
+		return found, err
+	})
 }
 
+// IsFromCachedListing reports whether the server was unreachable when f was listed.
+func (f File) IsFromCachedListing() bool { return f.listing != nil && f.listing.isCached }
+
 // FirstRemoteSibling returns the first of names that exists. They must be in the directory of the remote file f. If the
-// server is unreachable, it returns the size and version that it found last.
+// server is unreachable, it returns the size and version that it found last. A file that the server refuses to
+// describe counts as absent.
 func FirstRemoteSibling(ctx context.Context, f File, names []string) (File, error) {
-	found, err := withCachedListing(ctx, names[0], names[:1], "sibling", func(ctx context.Context) (_ [][]File, err error) {
-		var sibling File
+	if f.listing != nil && len(names) == 1 && path.Ext(names[0]) == ".idx" {
+		if i, ok := slices.BinarySearchFunc(f.listing.tokenIndexes, File{Name: names[0]}, CompareNames); ok {
+			return f.listing.tokenIndexes[i], nil
+		} else if isDirListed := f.Root != f.Name; isDirListed {
+			return File{}, fs.ErrNotExist
+		}
+	}
+	found, err := withCachedListing(ctx, names[0], names[:1], "sibling", func(ctx context.Context) ([][]File, error) {
+		if f.IsFromCachedListing() { // don't wait for the server once more for each file
+			return nil, remote.ErrOffline
+		}
 		for _, name := range names {
-			if sibling, err = Sibling(ctx, f, path.Base(name)); !errors.Is(err, fs.ErrNotExist) {
-				break
+			sibling, err := Sibling(ctx, f, path.Base(name))
+			if !errors.Is(err, fs.ErrNotExist) && !remote.IsRejected(err) {
+				return [][]File{{sibling}}, err
 			}
 		}
-		return [][]File{{sibling}}, err
+		return [][]File{{{}}}, nil // the absence is cached too
 	})
 	if err != nil {
 		return File{}, err
+	} else if found[0][0].Name == "" {
+		return File{}, fs.ErrNotExist
 	}
 	return found[0][0], nil
 }

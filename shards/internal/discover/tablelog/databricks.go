@@ -27,24 +27,30 @@ const (
 	markerPattern   = "_[cs][ot]*" // a glob pattern that matches both
 )
 
-// checkDatabricks verifies that each of t's data files was committed by its job, and not removed by a later one.
-func checkDatabricks(ctx context.Context, t *Table) error {
-	dataByDir := filelist.ByDir(source.Filter(t.data, func(f *source.File) bool { return databricksData().MatchString(path.Base(f.Name)) }), dirOf)
+// filterDatabricks returns the data files that their job has not committed, or that a later job has removed.
+func filterDatabricks(ctx context.Context, t *Table) (outdated []string, err error) {
+	t.data = source.Filter(t.data, func(f *source.File) bool { return jobOf(f.Name) != "" })
+	dataByDir := filelist.ByDir(t.data, dirOf)
 	dirs := slices.Sorted(maps.Keys(dataByDir))
-	markersByDir := filelist.ByDir(listMarkers(ctx, t.dir, dirs), dirOf)
-	staleByDir := make([][]string, len(dirs))
-	err := parallel.For(ctx, len(dirs), parallel.Requests, func(ctx context.Context, i int) (err error) {
-		staleByDir[i], err = findStaleFiles(ctx, dataByDir[dirs[i]], markersByDir[dirs[i]])
+	t.log = listMarkers(ctx, t.dir, dirs)
+	markersByDir := filelist.ByDir(t.log, dirOf)
+	outdatedByDir, missingByDir := make([][]string, len(dirs)), make([][]string, len(dirs))
+	err = parallel.For(ctx, len(dirs), parallel.Requests, func(ctx context.Context, i int) (err error) {
+		outdatedByDir[i], missingByDir[i], err = applyMarkers(ctx, dataByDir[dirs[i]], markersByDir[dirs[i]])
 		return err
 	})
-	stale := slices.Concat(staleByDir...)
-	if err != nil || len(stale) == 0 {
-		return err
+	for _, name := range slices.Concat(missingByDir...) {
+		t.missing = append(t.missing, strings.TrimPrefix(name, t.dir))
 	}
-	for i, name := range stale {
-		stale[i] = name[len(t.dir):]
+	return slices.Concat(outdatedByDir...), err
+}
+
+// jobOf returns the ID of the job that wrote the named file, or "" if it is not a data file.
+func jobOf(name string) string {
+	if m := databricksData().FindStringSubmatch(path.Base(name)); m != nil {
+		return m[1]
 	}
-	return fmt.Errorf("the %s and %s files show that some files are uncommitted or were deleted (%s)", startedPrefix, committedPrefix, listNames(stale))
+	return ""
 }
 
 func dirOf(f source.File) string {
@@ -71,8 +77,9 @@ func listMarkers(ctx context.Context, root string, dirs []string) (markers []sou
 	return markers
 }
 
-// findStaleFiles returns the names of the data files that do not count, according to the markers in their directory.
-func findStaleFiles(ctx context.Context, data, markers []source.File) (stale []string, err error) {
+// applyMarkers returns the names of the data files that do not count, according to the markers in their directory,
+// and the names of the files that count but are absent. A job whose files are all gone was removed on purpose.
+func applyMarkers(ctx context.Context, data, markers []source.File) (outdated, missing []string, err error) {
 	hasMarker := map[string]bool{}
 	var commits []source.File
 	for _, f := range markers {
@@ -82,22 +89,30 @@ func findStaleFiles(ctx context.Context, data, markers []source.File) (stale []s
 			commits = append(commits, f)
 		}
 	}
-	jobOf := func(f source.File) string { return databricksData().FindStringSubmatch(path.Base(f.Name))[1] }
-	if len(data) == 1 && len(commits) == 1 && hasMarker[committedPrefix+jobOf(data[0])] {
-		return nil, nil // the commit lists the only file, so reading it would just cost a request for each file
+	if len(data) == 1 && len(commits) == 1 && hasMarker[committedPrefix+jobOf(data[0].Name)] {
+		return nil, nil, nil // the commit lists the only file, so reading it would just cost a request for each file
 	}
 	isAdded, isRemoved, err := readCommits(ctx, commits)
 	if err != nil {
-		return nil, err
+		return nil, nil, err
 	}
+	hasLiveFile := map[string]bool{}
 	for _, f := range data {
-		name := path.Base(f.Name)
-		isTracked := hasMarker[startedPrefix+jobOf(f)] || hasMarker[committedPrefix+jobOf(f)]
+		name, job := path.Base(f.Name), jobOf(f.Name)
+		isTracked := hasMarker[startedPrefix+job] || hasMarker[committedPrefix+job]
 		if isRemoved[name] || isTracked && !isAdded[name] {
-			stale = append(stale, f.Name)
+			outdated = append(outdated, f.Name)
+		} else {
+			hasLiveFile[job] = true
+		}
+		delete(isAdded, name)
+	}
+	for name := range isAdded {
+		if !isRemoved[name] && hasLiveFile[jobOf(name)] {
+			missing = append(missing, dirOf(data[0])+name)
 		}
 	}
-	return stale, nil
+	return outdated, missing, nil
 }
 
 // readCommits returns the names of the files that the commit markers have added and removed.

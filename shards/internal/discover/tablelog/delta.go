@@ -2,6 +2,7 @@ package tablelog
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -9,12 +10,14 @@ import (
 	"io"
 	"maps"
 	"net/url"
+	"path"
 	"slices"
 	"strconv"
 	"strings"
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/base/lazy"
+	"github.com/shardfeed/shardfeed/internal/files/cachedir"
 	"github.com/shardfeed/shardfeed/shards/internal/discover/filelist"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 	"github.com/shardfeed/shardfeed/shards/internal/format/all"
@@ -22,7 +25,7 @@ import (
 )
 
 var (
-	deltaEntry    = lazy.Regexp(`_delta_log/(\d+)\.(json|checkpoint(?:\.\d+\.\d+)?\.parquet)$`)
+	deltaEntry    = lazy.Regexp(`_delta_log/(\d+)\.(json|checkpoint(?:\.\d+\.(\d+))?\.parquet)$`)
 	v2Checkpoint  = lazy.Regexp(`_delta_log/(\d+)\.checkpoint\.` + uuidPattern + `\.(json|parquet)$`)
 	columnMapping = lazy.Regexp(`delta\.columnMapping\.mode"[\s:,]*("value":\s*)?"(name|id)"`)
 )
@@ -34,59 +37,98 @@ type deltaState struct {
 	hasColumnMapping bool                  // whether column names in the files differ from those in the schema
 }
 
-// checkDelta replays the Delta log from its last checkpoint, and verifies that t's data files are live and use
-// neither deletion vectors nor column mapping.
-func checkDelta(ctx context.Context, t *Table) error {
-	commits := map[int]source.File{}
-	checkpoints := map[int][]source.File{}
-	start := -1
-	last := 0
-	for _, f := range t.log {
-		if m := deltaEntry().FindStringSubmatch(f.Name); m != nil {
-			version, _ := strconv.Atoi(m[1]) // an overflow is reported below as a missing version
-			last = max(last, version)
-			if m[2] == "json" {
-				commits[version] = f
-			} else {
-				checkpoints[version], start = append(checkpoints[version], f), max(start, version)
-			}
+// filterDelta returns the data files that are not part of the latest version of the Delta table t.
+func filterDelta(ctx context.Context, t *Table) (outdated []string, err error) {
+	state, err := replayDeltaLog(ctx, t.log)
+	if err != nil {
+		return nil, err
+	}
+	t.delta = state
+	t.delta.files = make(map[string]*deltaFile, len(state.files))
+	root := withoutFileScheme(cachedir.Absolute(t.Path())) + "/"
+	for _, name := range slices.Sorted(maps.Keys(state.files)) {
+		rel := strings.TrimPrefix(withoutFileScheme(name), root)
+		if path.IsAbs(rel) || strings.Contains(rel, "://") {
+			return nil, fmt.Errorf("the Delta log refers to files in another location, as a shallow clone does (%s)", name)
+		}
+		t.delta.files[path.Clean(rel)] = state.files[name]
+	}
+	missing := maps.Clone(t.delta.files)
+	for _, f := range t.data {
+		if rel := t.relPath(f); t.delta.files[rel] == nil {
+			outdated = append(outdated, f.Name)
+		} else {
+			delete(missing, rel)
 		}
 	}
-	state := deltaState{files: map[string]*deltaFile{}}
+	t.missing = slices.Collect(maps.Keys(missing))
+	return outdated, nil
+}
+
+// withoutFileScheme turns a file: URL into a path.
+func withoutFileScheme(name string) string {
+	return strings.TrimPrefix(strings.TrimPrefix(name, "file://"), "file:")
+}
+
+// replayDeltaLog returns the latest version of a Delta table. It starts at the last checkpoint that has all its parts.
+func replayDeltaLog(ctx context.Context, log []source.File) (state deltaState, err error) {
+	type checkpointID struct{ version, numParts int }
+	commits := map[int]source.File{}
+	checkpoints := map[checkpointID][]source.File{}
+	start, last := checkpointID{version: -1}, 0
+	for _, f := range log {
+		m := deltaEntry().FindStringSubmatch(f.Name)
+		if m == nil {
+			continue
+		}
+		version, _ := strconv.Atoi(m[1]) // an overflow is reported below as a missing version
+		last = max(last, version)
+		if m[2] == "json" {
+			commits[version] = f
+			continue
+		}
+		numParts, _ := strconv.Atoi(cmp.Or(m[3], "1")) // after an overflow, the checkpoint is incomplete
+		id := checkpointID{version, numParts}
+		checkpoints[id] = append(checkpoints[id], f)
+		if len(checkpoints[id]) == numParts && version > start.version {
+			start = id
+		}
+	}
+	state.files = map[string]*deltaFile{}
 	for _, f := range checkpoints[start] {
 		if err := state.applyFile(ctx, f, checkpointActions); err != nil {
-			return err
+			return state, err
 		}
 	}
-	for version := start; version < last; version++ {
+	for version := start.version; version < last; version++ {
 		f, ok := commits[version+1]
 		if !ok {
-			return missingVersionError(t.log, version+1)
+			return state, missingVersionError(log, version+1)
+		} else if f.Size == 0 {
+			return state, fmt.Errorf("%s is empty", f.Name)
 		}
 		if err := state.applyFile(ctx, f, filelist.ReadSmall); err != nil {
-			return err
+			return state, err
 		}
 	}
-	if state.hasColumnMapping {
+	return state, nil
+}
+
+// checkDelta verifies that the selected files, which are live, use neither deletion vectors nor column mapping.
+func checkDelta(ctx context.Context, t *Table, selected []source.File) error {
+	if t.delta.hasColumnMapping {
 		return errors.New("the Delta table uses column mapping, which is not supported")
 	}
-	for _, f := range t.data {
-		name := strings.TrimPrefix(f.Name, t.dir)
-		live := state.files[name]
-		if live == nil {
-			return fmt.Errorf("file %s is not part of table version %d, the latest in the Delta log", name, last)
-		} else if live.DeletionVector != nil {
-			return fmt.Errorf("file %s has a deletion vector, which is not supported", name)
+	for _, f := range selected {
+		live := t.delta.files[t.relPath(f)]
+		if live.DeletionVector != nil {
+			return fmt.Errorf("file %s has a deletion vector, which is not supported", t.relPath(f))
 		}
 		if live.Size > 0 {
 			format.CompareSize(ctx, f.Name, f.Size, t.dir+t.kind.logDir, live.Size)
 		}
-		delete(state.files, name)
 	}
-	if t.hasAllFiles && len(state.files) > 0 {
-		return fmt.Errorf("data file %s is missing", slices.Min(slices.Collect(maps.Keys(state.files))))
-	}
-	t.warnPartitionTypeMismatch(ctx, state.schema)
+	t.warnPartitionTypeMismatch(ctx, resolveNames(t.workDir, selected))
 	return nil
 }
 
@@ -165,7 +207,7 @@ func (s *deltaState) applyCommit(text []byte) error {
 func checkpointActions(ctx context.Context, f source.File) ([]byte, error) {
 	ctx, _ = format.CollectWarnings(ctx) // suppress warnings, which would be about the log rather than the data
 	key := f
-	key.Name += "#actions and schema"
+	key.Name += "#actions and schema, without sidecars"
 	return source.Head(ctx, key, func() ([]byte, error) {
 		kind, files, err := all.Find(ctx, []source.File{f}, true)
 		if err != nil {
@@ -192,6 +234,9 @@ func writeActions(out *json.Encoder, columns []format.Column) error {
 				return c.Row(row).Data
 			}
 			return nil
+		}
+		if text("sidecar.path") != nil {
+			return errors.New("this is a V2 checkpoint with sidecar files, which is not supported")
 		}
 		if schema := text("metaData.schemaString"); schema != nil {
 			if err := out.Encode(map[string]deltaMetadata{"metaData": {string(schema)}}); err != nil {

@@ -30,12 +30,13 @@ type tableFormat struct {
 	adoptsFiles       bool // whether existing files can be added to a table, and then keep their names
 	onlyParquet       bool // whether the data files must be Parquet files
 
-	// check returns nil if the log confirms that every row in the table's data files is live.
-	check func(context.Context, *Table) error
-	// refuses indicates that a directory that fails the check is an error instead of a warning.
-	refuses bool
-	// partitionsDir is the directory that contains the partitions, if that is not the root.
-	partitionsDir string
+	// filter, if not nil, reads the log. It returns the names of the table's data files that do not count, and sets
+	// Table.missing.
+	filter func(context.Context, *Table) (outdated []string, err error)
+	// check, if not nil, returns an error unless the selected files contain only live rows, with the current columns.
+	check func(ctx context.Context, t *Table, selected []source.File) error
+	// priority orders the logs of one directory, lowest first. Converting a table leaves its former log behind.
+	priority int
 }
 
 const (
@@ -57,13 +58,13 @@ func tableFormats() []*tableFormat {
 			name:        "Delta table",
 			advice:      "export the table to Parquet with deltalake",
 			logDir:      "_delta_log/",
-			otherFiles:  lazy.Regexp(`(^|/)deletion_vector_` + uuidPattern + `\.bin$`),
+			otherFiles:  lazy.Regexp(`^_change_data/|(^|/)deletion_vector_` + uuidPattern + `\.bin$`),
 			dataDir:     lazy.Regexp(`^(` + partitionsPattern + `|\w\w/)$`), // some tables use random prefixes
 			dataName:    uuidName,
 			adoptsFiles: true,
 			onlyParquet: true,
+			filter:      filterDelta,
 			check:       checkDelta,
-			refuses:     true,
 		},
 		{
 			name:        "Hudi table",
@@ -73,20 +74,19 @@ func tableFormats() []*tableFormat {
 			dataName:    lazy.Regexp(`_\d+(-\d+)+_\d+\.parquet$`),
 			onlyParquet: true,
 			check:       checkHudi,
-			refuses:     true,
+			priority:    1,
 		},
 		{
-			name:          "Iceberg table",
-			advice:        "export the table to Parquet with pyiceberg",
-			logDir:        "metadata/",
-			isLog:         isIcebergLog,
-			dataDir:       lazy.Regexp(`^data/([01]+/)*` + partitionsPattern + `$`), // the bits of a hash may come first
-			dataName:      uuidName,
-			adoptsFiles:   true,
-			onlyParquet:   true,
-			check:         checkIceberg,
-			refuses:       true,
-			partitionsDir: "data/",
+			name:        "Iceberg table",
+			advice:      "export the table to Parquet with pyiceberg",
+			logDir:      "metadata/",
+			isLog:       isIcebergLog,
+			dataDir:     lazy.Regexp(`^data/([01]+/)*` + partitionsPattern + `$`), // the bits of a hash may come first
+			dataName:    uuidName,
+			adoptsFiles: true,
+			onlyParquet: true,
+			check:       checkIceberg,
+			priority:    1,
 		},
 		{
 			name:   "Paimon table",
@@ -99,23 +99,25 @@ func tableFormats() []*tableFormat {
 			dataDir:     lazy.Regexp(`^` + partitionsPattern + `bucket-\w+/$`),
 			dataName:    uuidName,
 			onlyParquet: true,
-			check: func(context.Context, *Table) error {
+			priority:    1,
+			check: func(context.Context, *Table, []source.File) error {
 				return errors.New("its files may contain deleted or overwritten rows, and reading its manifests is not supported")
 			},
 		},
 		{
 			name:     "Spark Structured Streaming output",
-			advice:   "delete such files after the query has stopped, or copy the rows with Spark",
+			advice:   "copy the rows with Spark",
 			logDir:   "_spark_metadata/",
 			dataDir:  partitionDirs,
 			dataName: lazy.Regexp(`^part-\d+-` + uuidPattern),
-			check:    checkSparkSink,
+			filter:   filterSparkSink,
+			priority: 2,
 		},
 		{
 			name:     "Databricks output",
-			advice:   "delete such files after all jobs have stopped, or run VACUUM on the directory",
+			advice:   "copy the rows with Databricks",
 			dataName: databricksData,
-			check:    checkDatabricks,
+			filter:   filterDatabricks,
 		},
 	}
 }

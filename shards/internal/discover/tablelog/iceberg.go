@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"io"
 	"path/filepath"
+	"slices"
 
 	"github.com/shardfeed/shardfeed/internal/base/lazy"
 	"github.com/shardfeed/shardfeed/shards/internal/discover/filelist"
@@ -37,9 +38,41 @@ func isIcebergLog(log []source.File) bool {
 	return ok
 }
 
+// icebergTable is the content of an Iceberg metadata file.
+type icebergTable struct {
+	Current    int64 `json:"current-snapshot-id"`
+	SchemaID   int   `json:"current-schema-id"`
+	NumCommits int   `json:"last-sequence-number"` // 0 in version 1 of the format
+	Schemas    []tableSchema
+	Snapshots  []icebergSnapshot
+}
+
+type icebergSnapshot struct {
+	ID       int64 `json:"snapshot-id"`
+	SchemaID *int  `json:"schema-id"`
+	Summary  map[string]string
+}
+
+func (t icebergTable) currentSchema() tableSchema {
+	if i := slices.IndexFunc(t.Schemas, func(s tableSchema) bool { return s.ID == t.SchemaID }); i >= 0 {
+		return t.Schemas[i]
+	}
+	return tableSchema{}
+}
+
+// writtenSchemas returns the schemas that the data files may have. That is any of them once a snapshot has expired.
+func (t icebergTable) writtenSchemas() []tableSchema {
+	if len(t.Snapshots) != t.NumCommits {
+		return t.Schemas
+	}
+	return slices.DeleteFunc(slices.Clone(t.Schemas), func(schema tableSchema) bool {
+		return !slices.ContainsFunc(t.Snapshots, func(s icebergSnapshot) bool { return s.SchemaID == nil || *s.SchemaID == schema.ID })
+	})
+}
+
 // checkIceberg verifies that the number and total size of t's data files match the current Iceberg snapshot, and that
-// the snapshot has no delete files.
-func checkIceberg(ctx context.Context, t *Table) error {
+// the snapshot has no delete files or renamed columns.
+func checkIceberg(ctx context.Context, t *Table, _ []source.File) error {
 	f, _ := newestMetadata(t.log)
 	text, err := filelist.ReadSmall(ctx, f)
 	if err != nil {
@@ -49,20 +82,12 @@ func checkIceberg(ctx context.Context, t *Table) error {
 	if unzipped, err := gzip.NewReader(bytes.NewReader(text)); err == nil {
 		in = io.LimitReader(unzipped, manifest.MaxSize)
 	}
-	var table struct {
-		Current   int64 `json:"current-snapshot-id"`
-		SchemaID  int   `json:"current-schema-id"`
-		Schemas   []tableSchema
-		Snapshots []struct {
-			ID      int64 `json:"snapshot-id"`
-			Summary map[string]string
-		}
-	}
+	var table icebergTable
 	if err := json.NewDecoder(in).Decode(&table); err != nil {
 		return fmt.Errorf("%s: %w", f.Name, err)
 	}
 	files, size := t.data, int64(0)
-	if !t.hasAllFiles {
+	if !t.isWhole {
 		if files, err = source.List(ctx, t.dir+"data/"); err != nil {
 			return err
 		}
@@ -82,8 +107,7 @@ func checkIceberg(ctx context.Context, t *Table) error {
 				"(found %d files, expected %s)",
 				len(files), s.Summary["total-data-files"])
 		default:
-			t.warnSchemaEvolution(ctx, table.Schemas, table.SchemaID)
-			return nil
+			return checkSchemaEvolution(table.writtenSchemas(), table.currentSchema())
 		}
 	}
 	return fmt.Errorf("the Iceberg metadata file %s has no file count for the current snapshot", f.Name)

@@ -27,18 +27,29 @@ const (
 
 // LookUp returns the tables that contain some of files, apart from the known ones. files must be sorted by name.
 func LookUp(ctx context.Context, files []source.File, known []*Table) []*Table {
-	files = excludeTables(source.Filter(files, mayBelongToTable), known)
+	files = excludeTables(source.Filter(files, MayBelongToTable), known)
 	tables := lookUpAllFormats(ctx, files)
-	files = excludeTables(files, tables)
-	if len(files) == 0 || source.IsRemote(files[0].Name) || filepath.IsAbs(files[0].Name) {
+	if files = excludeTables(files, tables); len(files) == 0 {
 		return tables
 	}
-	workDir, _ := os.Getwd() // the root may be above it; if this fails, no relative path could have been listed
-	for _, t := range lookUpAllFormats(ctx, resolveNames(workDir, files)) {
-		t.workDir = workDir
-		tables = append(tables, t)
+	if !source.IsRemote(files[0].Name) && !filepath.IsAbs(files[0].Name) {
+		workDir, _ := os.Getwd() // the root may be above it; if this fails, no relative path could have been listed
+		for _, t := range lookUpAllFormats(ctx, resolveNames(workDir, files)) {
+			t.workDir = workDir
+			tables = append(tables, t)
+		}
+	}
+	for _, kind := range tableFormats() {
+		if kind.logDir == "" && slices.ContainsFunc(files, func(f source.File) bool { return kind.mayHaveWritten(path.Split(f.Name)) }) {
+			tables = append(tables, &Table{dir: commonDir(files), kind: kind})
+		}
 	}
 	return tables
+}
+
+// commonDir returns the deepest directory that contains all of files, which must be sorted by name.
+func commonDir(files []source.File) string {
+	return filelist.CommonDir([]string{files[0].Name, files[len(files)-1].Name})
 }
 
 // excludeTables returns the files that are in none of the tables.
@@ -67,19 +78,16 @@ func lookUpAllFormats(ctx context.Context, files []source.File) (tables []*Table
 	if len(files) == 0 {
 		return nil
 	}
-	base := filelist.CommonDir([]string{files[0].Name, files[len(files)-1].Name})
 	for _, kind := range tableFormats() {
 		if kind.logDir != "" {
-			tables = append(tables, kind.lookUp(ctx, files, base)...)
-		} else if slices.ContainsFunc(files, func(f source.File) bool { return kind.mayHaveWritten(path.Split(f.Name)) }) {
-			tables = append(tables, &Table{dir: base, kind: kind})
+			tables = append(tables, kind.lookUp(ctx, files, commonDir(files))...)
 		}
 	}
 	return tables
 }
 
-// mayBelongToTable is a quick test for a data file of any table format, on storage that can list directories.
-func mayBelongToTable(f *source.File) bool {
+// MayBelongToTable is a quick test for a data file of any table format, on storage that can list directories.
+func MayBelongToTable(f *source.File) bool {
 	name := f.Name[strings.LastIndexByte(f.Name, '/')+1:]
 	isTableData := strings.HasSuffix(name, ".parquet") || strings.HasPrefix(name, "part-")
 	return isTableData && !f.Hidden && !strings.HasPrefix(f.Name, "http://") && !strings.HasPrefix(f.Name, "https://")
@@ -121,7 +129,8 @@ func (k *tableFormat) lookUp(ctx context.Context, files []source.File, base stri
 // too.
 func (k *tableFormat) isUnreadableLog(root, dataName string, err error) bool {
 	failed, ok := errors.AsType[*fs.PathError](err)
-	if !ok || k.isLog != nil && !k.dataName().MatchString(dataName) {
+	fitsFormat := k.dataName().MatchString(dataName) && !strings.HasPrefix(dataName, "part-") // plain Spark output has UUIDs too
+	if !ok || k.isLog != nil && !fitsFormat {
 		return false
 	}
 	isForbidden := failed.Op != "stat" && errors.Is(err, fs.ErrPermission)

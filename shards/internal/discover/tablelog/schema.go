@@ -4,10 +4,11 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
-	"reflect"
+	"maps"
 	"slices"
 
 	"github.com/shardfeed/shardfeed/shards/internal/format"
+	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
 // tableSchema is a schema from the transaction log of an Iceberg or Delta table. Schema and field IDs are set only
@@ -23,36 +24,55 @@ type tableField struct {
 	Type any // a type name, or a JSON object for a nested type
 }
 
-// warnSchemaEvolution warns if a column of an Iceberg table was renamed, dropped or changed to another type. Added
-// columns are read correctly and need no warning.
-func (t *Table) warnSchemaEvolution(ctx context.Context, schemas []tableSchema, currentID int) {
-	current := map[int]tableField{}
-	for _, schema := range schemas {
-		for _, field := range schema.Fields {
-			if schema.ID == currentID {
-				current[field.ID] = field
+// namesByID returns the name of each field of an Iceberg schema, including the nested ones.
+func (s tableSchema) namesByID() map[int]string {
+	names := map[int]string{}
+	var addNested func(typ any)
+	addNested = func(typ any) {
+		object, _ := typ.(map[string]any)
+		fields, _ := object["fields"].([]any)
+		for _, field := range fields {
+			field, _ := field.(map[string]any)
+			id, _ := field["id"].(float64)
+			names[int(id)] = fmt.Sprint(field["name"])
+			addNested(field["type"])
+		}
+		for _, key := range []string{"element", "key", "value"} { // of lists and maps
+			if inner := object[key]; inner != nil {
+				addNested(inner)
 			}
 		}
 	}
-	for _, schema := range schemas {
-		for _, field := range schema.Fields {
-			if !reflect.DeepEqual(field, current[field.ID]) {
-				t.warnSchemaMismatch(ctx, fmt.Sprintf("column %q was renamed, dropped or given another type, "+
-					"but older files are read as they were written", field.Name))
-				return
+	for _, field := range s.Fields {
+		names[field.ID] = field.Name
+		addNested(field.Type)
+	}
+	return names
+}
+
+// checkSchemaEvolution returns an error if current lacks a column of the schemas that an Iceberg table's files were
+// written with, or gives it another name. Added columns and widened types are read correctly.
+func checkSchemaEvolution(written []tableSchema, current tableSchema) error {
+	currentNames := current.namesByID()
+	for _, schema := range written {
+		names := schema.namesByID()
+		for _, id := range slices.Sorted(maps.Keys(names)) {
+			if names[id] != currentNames[id] {
+				return fmt.Errorf("column %q was renamed or dropped, but older files still contain it", names[id])
 			}
 		}
 	}
+	return nil
 }
 
 // warnPartitionTypeMismatch warns if a partition column's type in the Delta schema differs from the type inferred
 // from the directory names.
-func (t *Table) warnPartitionTypeMismatch(ctx context.Context, schemaJSON string) {
+func (t *Table) warnPartitionTypeMismatch(ctx context.Context, files []source.File) {
 	var schema tableSchema
-	if json.Unmarshal([]byte(schemaJSON), &schema) != nil {
+	if json.Unmarshal([]byte(t.delta.schema), &schema) != nil {
 		return // there is nothing to compare with
 	}
-	texts := format.TextPartitions(t.data)
+	texts := format.TextPartitions(files)
 	for _, field := range schema.Fields {
 		isText, isPartition := texts[field.Name]
 		readAs, matchingTypes := "integers", []string{"byte", "short", "integer", "long"}
@@ -60,12 +80,8 @@ func (t *Table) warnPartitionTypeMismatch(ctx context.Context, schemaJSON string
 			readAs, matchingTypes = "text", []string{"string"}
 		}
 		if declared := fmt.Sprint(field.Type); isPartition && !slices.Contains(matchingTypes, declared) {
-			t.warnSchemaMismatch(ctx, fmt.Sprintf("partition column %q has type %q, but is read as %s", field.Name, declared, readAs))
+			format.Warn(ctx, fmt.Sprintf("%s: the rows differ from the schema of this %s: partition column %q has type %q, but is read as %s; "+
+				"to apply the schema, %s", t.Path(), t.kind.name, field.Name, declared, readAs, t.kind.advice))
 		}
 	}
-}
-
-func (t *Table) warnSchemaMismatch(ctx context.Context, difference string) {
-	format.Warn(ctx, fmt.Sprintf("%s: the rows differ from the schema of this %s: %s; "+
-		"to apply the schema, %s", t.path(), t.kind.name, difference, t.kind.advice))
 }

@@ -1,37 +1,71 @@
-// Package tablelog recognizes directories whose log says which files count, such as Delta tables, and checks the
-// selected files against that log. Each system is a row of the table in formats.go:
+// Package tablelog recognizes directories whose log says which files count, such as Delta tables. Each system is a row
+// of the table in formats.go. Some logs filter the listing:
 //
-//   - Delta: the latest version contains exactly these files, without deletion vectors or column mapping.
-//   - Iceberg: the file count and total size match the current snapshot, which has no delete files.
-//   - Hudi: each file group has one file, from a commit in the active timeline.
-//   - Spark's streaming sink and Databricks: a commit has added each file, and none has removed it.
+//   - Delta: the files of the latest version count. Deletion vectors and column mapping are not supported.
+//   - Spark's streaming sink and Databricks: a file counts if a commit has added it, and none has removed it.
+//
+// The others can only confirm that every file counts:
+//
+//   - Iceberg: the file count and total size match the current snapshot, which has no delete files or renamed columns.
+//   - Hudi: each file group has one file, from a completed commit.
 //   - Paimon: the log is not read, so the check always fails.
 package tablelog
 
 import (
 	"maps"
 	"path"
+	"path/filepath"
 	"slices"
 	"strings"
 
+	"github.com/shardfeed/shardfeed/internal/files/slashpath"
 	"github.com/shardfeed/shardfeed/shards/internal/discover/filelist"
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
 // Table is a directory of data files with a transaction log that records which files are live.
 type Table struct {
-	dir         string // the table's root; empty or ending in a slash
-	kind        *tableFormat
-	log         []source.File
-	logErr      error  // why the log could not be listed, or nil
-	isListed    bool   // whether the listing of the dataset's path contains the log
-	workDir     string // set if dir is absolute although the dataset's path is relative to this directory
-	data        []source.File
-	hasAllFiles bool // whether data includes every data file in the table
+	dir      string // the table's root; empty or ending in a slash
+	kind     *tableFormat
+	log      []source.File
+	logErr   error  // why the log could not be listed or read, or nil
+	isListed bool   // whether the listing of the dataset's path contains the log
+	workDir  string // set if dir is absolute although the dataset's path is relative to this directory
+
+	data    []source.File // the listed data files, including outdated ones; see Assign
+	isWhole bool          // whether the dataset's path lists all of dir
+	missing []string      // the live files that data lacks, relative to dir
+	delta   deltaState    // the latest version of a Delta table
 }
 
-// path returns the table's directory, for messages.
-func (t *Table) path() string { return strings.TrimSuffix(t.dir+".", "/.") }
+// Path returns the table's directory, for messages.
+func (t *Table) Path() string { return strings.TrimSuffix(t.dir+".", "/.") }
+
+// filesBelow returns the files that are in the table's directory. files must be sorted by name.
+func (t *Table) filesBelow(files []source.File) []source.File {
+	if t.workDir == "" {
+		return filelist.WithPrefix(files, t.dir)
+	}
+	return source.Filter(files, func(f *source.File) bool { return strings.HasPrefix(slashpath.Join(t.workDir, f.Name), t.dir) })
+}
+
+// relPath returns the path of the listed file f relative to the table's directory.
+func (t *Table) relPath(f source.File) string {
+	if t.workDir != "" {
+		f.Name = slashpath.Join(t.workDir, f.Name)
+	}
+	return strings.TrimPrefix(f.Name, t.dir)
+}
+
+// nameOf is the inverse of relPath.
+func (t *Table) nameOf(rel string) string {
+	if t.workDir != "" {
+		if name, err := filepath.Rel(t.workDir, t.dir+rel); err == nil {
+			return filepath.ToSlash(name)
+		}
+	}
+	return t.dir + rel
+}
 
 // Kind says what the directory is, such as "Delta table".
 func (t *Table) Kind() string { return t.kind.name }
@@ -76,7 +110,8 @@ func Metadata(tables []*Table, files []source.File) map[string]bool {
 			continue
 		}
 		for _, f := range filelist.WithPrefix(files, t.dir) {
-			if path.Ext(f.Name) != ".parquet" && t.kind.otherFiles().MatchString(f.Name[len(t.dir):]) {
+			mayBeData := path.Ext(f.Name) == ".parquet" && !f.Hidden
+			if !mayBeData && t.kind.otherFiles().MatchString(f.Name[len(t.dir):]) {
 				names[f.Name] = true
 			}
 		}

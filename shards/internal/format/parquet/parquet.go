@@ -31,7 +31,6 @@ var Format = &format.Format{
 	Sniff:         func(head []byte) bool { return bytes.HasPrefix(head, []byte(magic)) || looksEncrypted(head) },
 	Open:          openAll,
 	Footers:       true,
-	TableLogs:     true,
 	RichTypes:     true,
 }
 

@@ -77,17 +77,13 @@ func TestHubReportsBadURLsAndMissingToken(t *testing.T) {
 	})
 }
 
-func TestHubRevisionSyntaxAndPartialSplitWarning(t *testing.T) {
+func TestHubRevisionSyntax(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		newHub(t).Put("en/partial-train/0.parquet", sourcetest.Content("x", 100))
-		for revision, warnings := range map[string]int{"~parquet": 1, "refs/convert/parquet": 1, "refs%2Fconvert%2Fparquet": 1, "refs/pr/1": 0, "main": 0} {
+		for _, revision := range []string{"~parquet", "refs/convert/parquet", "refs%2Fconvert%2Fparquet", "refs/pr/1", "main"} {
 			for _, path := range []string{"", "/en/*/*.parquet"} {
-				ctx, said := sourcetest.CaptureWarnings(t)
-				files, err := source.List(ctx, sourcetest.HubDatasetURL+"@"+revision+path)
-				if err != nil || strings.Count(said.String(), "en/partial-train/ is partial") != warnings {
-					t.Fatalf("%s%s: %v, %s", revision, path, err, said)
-				}
-				sourcetest.CheckReads(t, files[0], sourcetest.Content("x", 100))
+				file := sourcetest.List(t, sourcetest.HubDatasetURL+"@"+revision+path)
+				sourcetest.CheckReads(t, file, sourcetest.Content("x", 100))
 			}
 		}
 	})
@@ -191,19 +187,21 @@ func TestHubTokenIsTrimmedAndRefreshed(t *testing.T) {
 	})
 }
 
-func TestHubWarnsIfMirrorListingMayBeTruncated(t *testing.T) {
+func TestHubRefusesDirectoryThatMirrorMayHaveCutOff(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		sourcetest.Serve(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			if strings.Contains(r.URL.Path, "/tree/") {
 				w.WriteHeader(http.StatusNotFound)
 				return
 			}
-			fmt.Fprintf(w, `{"siblings":[%s{"rfilename":"d/a","size":1}]}`, strings.Repeat(`{"rfilename":"b"},`, hub.MaxSiblings))
+			fmt.Fprintf(w, `{"siblings":[{"rfilename":"a/a","size":1},%s{"rfilename":"d/a","size":1}]}`, strings.Repeat(`{"rfilename":"b"},`, hub.MaxSiblings))
 		}))
 		hubtest.Use(t, "http://store.test")
-		ctx, said := sourcetest.CaptureWarnings(t)
-		if _, err := source.List(ctx, sourcetest.HubDatasetURL+"@"+strings.Repeat("0", 40)+"/d/"); err != nil || !strings.Contains(said.String(), "may be incomplete") {
-			t.Errorf("got error %v and warnings %q, want nil and a warning about an incomplete listing", err, said)
+		for path, isCutOff := range map[string]bool{"a/": false, "a/*": false, "d/a": false, "d/": true, "d/*": true, "d/b": true, "e/": true} {
+			_, err := source.List(t.Context(), sourcetest.HubDatasetURL+"@"+strings.Repeat("0", 40)+"/"+path)
+			if (err != nil) != isCutOff || err != nil && !strings.Contains(err.Error(), "may be incomplete") {
+				t.Errorf("%s: got error %v, want one about an incomplete listing: %v", path, err, isCutOff)
+			}
 		}
 	})
 }

@@ -139,6 +139,8 @@ func (s snapshot) stat(ctx context.Context, name string) (entry, error) {
 	all, err := s.readDir(ctx, dir)
 	if i, ok := slices.BinarySearchFunc(all, entry{Path: name}, byPath); ok {
 		return all[i], nil
+	} else if isCutOff(all) && i == len(all)-1 {
+		return entry{}, errCutOff
 	}
 	return entry{}, err
 }
@@ -150,6 +152,9 @@ func (s snapshot) list(ctx context.Context, p glob.Pattern) (files []File, err e
 		all, err = s.readDir(ctx, p.Base)
 	} else {
 		all, err = s.listTree(ctx, p.Base, true)
+	}
+	if isCutOff(all) {
+		return nil, errCutOff
 	}
 	for _, e := range all {
 		rel, inside := strings.CutPrefix(e.Path, p.Base)
@@ -238,24 +243,36 @@ func (e listedEntry) isMalformed() bool {
 // dataset's metadata to be complete.
 const MaxSiblings = 50_000
 
+// cutOff is the type of an entry that ends a directory whose remaining entries are unknown. The files before it can
+// still be looked up by name.
+const cutOff = "cut off"
+
+func isCutOff(all []entry) bool { return len(all) > 0 && all[len(all)-1].Type == cutOff }
+
+var errCutOff = errors.New("the listing may be incomplete, because the Hugging Face mirror cannot list all files of a large dataset; " +
+	"set HF_ENDPOINT to a different server, or list the files in braces")
+
 // listFromInfo lists dir using the "siblings" file list in the dataset's metadata. It is the fallback for mirrors
 // without the tree API. If that list is unavailable too, it returns treeErr.
 func (s snapshot) listFromInfo(ctx context.Context, dir string, recursive bool, treeErr error) (all []entry, err error) {
-	var info struct {
-		Siblings []struct {
-			RFilename, BlobID string
-			Size              *int64
-			LFS               struct{ SHA256 string }
-		}
+	type sibling struct {
+		RFilename, BlobID string
+		Size              *int64
+		LFS               struct{ SHA256 string }
 	}
+	var info struct{ Siblings []sibling }
 	if err := s.fetchInfo(ctx, s.repository, "?blobs=true", &info); errors.Is(err, fs.ErrNotExist) {
 		return nil, treeErr
 	} else if err != nil {
 		return nil, err
 	}
-	if len(info.Siblings) >= MaxSiblings {
-		remote.Warnf(ctx, "dataset %s may be incomplete because the Hugging Face mirror cannot list all files of a large dataset; "+
-			"check the number of rows, or set HF_ENDPOINT to a different server", s.datasetURL)
+	if n := len(info.Siblings); n >= MaxSiblings {
+		// A sorted list that continues after dir contains all of it.
+		last := info.Siblings[n-1].RFilename
+		isSorted := slices.IsSortedFunc(info.Siblings, func(a, b sibling) int { return cmp.Compare(a.RFilename, b.RFilename) })
+		if continuesAfterDir := last > dir && !strings.HasPrefix(last, dir); !isSorted || !continuesAfterDir {
+			all = append(all, entry{Type: cutOff, Path: dir + "\xff"})
+		}
 	}
 	for _, f := range info.Siblings {
 		rel, inside := strings.CutPrefix(f.RFilename, dir)
