@@ -3,6 +3,7 @@ package splitname
 import (
 	"slices"
 	"strings"
+	"unicode"
 )
 
 // A Slot is the place of a split keyword in a name. The keyword may be part of a longer word, as in testset.csv, or an
@@ -75,9 +76,54 @@ func TrainingNames(name string) (names []string) {
 // trimVariant removes the letter a or b from the start of the text after a keyword, if it ends the word. Such a letter
 // distinguishes two held-out sets, as in eng.testa and eng.testb.
 func trimVariant(after string) string {
-	isLetter := func(i int) bool { return i < len(after) && (after[i] >= 0x80 || 'a' <= after[i]|0x20 && after[i]|0x20 <= 'z') }
+	isLetter := func(i int) bool {
+		return i < len(after) && (after[i] >= 0x80 || 'a' <= after[i]|0x20 && after[i]|0x20 <= 'z')
+	}
 	if isLetter(0) && after[0]|0x20 <= 'b' && !isLetter(1) {
 		return after[1:]
 	}
 	return after
+}
+
+// Places returns keys that describe the slot's name without its keyword. Two names have their keywords in the same place
+// if they share a key. Digits, case and the extension are ignored, and so is the difference between generic words, as in
+// trainset and TestData.
+func (s Slot) Places() []string {
+	letters := func(text string) string { return strings.Join(Words(text), "") }
+	after, _, _ := strings.Cut(trimVariant(s.After), ".")
+	places := []string{letters(s.Before) + "*" + letters(after)}
+	if slices.Contains(stopWords, strings.ToLower(firstWord(s.After))) {
+		prefix := s.Before[len(strings.TrimRightFunc(s.Before, unicode.IsLetter)):]
+		places = append(places, strings.ToLower(prefix)+"*")
+	}
+	return places
+}
+
+// firstWord returns the ASCII letters at the start of text, up to a change from lower to upper case.
+func firstWord(text string) string {
+	isLower := func(i int) bool { return i >= 0 && 'a' <= text[i] && text[i] <= 'z' }
+	for i := range len(text) {
+		isUpper := 'A' <= text[i] && text[i] <= 'Z'
+		if !isLower(i) && (!isUpper || isLower(i-1)) {
+			return text[:i]
+		}
+	}
+	return text
+}
+
+// Denoted returns the split that name denotes, if it consists of one keyword, generic words and numbers, like val2017,
+// train_images or TestSet. Otherwise it returns "".
+func Denoted(name string) string {
+	words := slices.DeleteFunc(Words(name), func(word string) bool { return slices.Contains(stopWords, word) })
+	if len(words) != 1 {
+		return ""
+	}
+	slots := Slots(words[0])
+	if len(slots) == 0 || slots[0].Before != "" {
+		return ""
+	}
+	if rest := slots[0].After; rest != "" && !slices.Contains(stopWords, rest) {
+		return ""
+	}
+	return slots[0].Split()
 }

@@ -43,5 +43,6 @@ func Topic(name string) string {
 func IsHeldOut(name string) bool {
 	words := slices.DeleteFunc(Words(name), func(word string) bool { return slices.Contains(stopWords, word) })
 	word := strings.TrimSuffix(strings.Join(words, ""), "set")
-	return word == "holdout" || word == "heldout" || Keywords[word] != "" && Keywords[word] != "train"
+	split := Denoted(name)
+	return word == "holdout" || word == "heldout" || split != "" && split != "train"
 }

@@ -38,22 +38,22 @@ def first_batch(data, rows=1, **options):
         return next(iter(loader))
 
 
-def test_warns_if_the_default_split_includes_a_test_set(tmp_path):
+def test_training_split_omits_a_file_named_testset(tmp_path):
     write_files(tmp_path, "trainset.csv", content=b"id,y\n1,0\n")
     with does_not_warn():
         assert len(Dataset(tmp_path, split="train")) == 1
     write_files(tmp_path, "testset.csv", content=b"id,y\n2,0\n3,1\n")
-    with warns_once("testset.csv", "open one of them"):
-        assert len(Dataset(tmp_path, split="train")) == 3
-    with pytest.warns(UserWarning, match="testset.csv"):
-        first_batch(Stream(tmp_path, split="train"))
+    with does_not_warn():
+        assert len(Dataset(tmp_path, split="train")) == 1
+        assert first_batch(Stream(tmp_path, split="train"), 3)["id"].tolist() == [1]
 
 
-def test_warns_if_splits_are_defined_only_by_list_files(tmp_path):
+def test_raises_if_splits_are_defined_only_by_list_files(tmp_path):
     write_files(tmp_path, "photos/0.png", "photos/1.png")
     write_files(tmp_path, "lists/train.txt", "lists/val.txt", content=b"0\n")
-    with pytest.warns(UserWarning, match="lists/train.txt and lists/val.txt suggest several splits"):
-        assert len(Dataset(tmp_path, split="train")) == 2
+    for read in Dataset, Stream:
+        with pytest.raises(ValueError, match="several splits.*lists/train.txt.*lists/val.txt.*metadata.csv"):
+            first_batch(read(tmp_path, split="train"))
 
 
 def test_warns_if_tar_archives_contain_multiple_splits(tmp_path):
@@ -86,9 +86,8 @@ def test_warning_about_tar_keys_comes_once_and_can_be_avoided(tmp_path):
 @pytest.mark.parametrize("path", ["train", ".", "train/*/*.png"])
 def test_sample_names_do_not_silently_divide_a_split_directory(tmp_path, path):
     write_files(tmp_path, *coco_names("train/other"), *coco_names("train/person"))
-    with warns_once("only 2 of the 4 files", "COCO_val2014", 'set split to "*"'):
-        assert len(Dataset(tmp_path / path, split="train")) == 2
     with does_not_warn():
+        assert Dataset(tmp_path / path, split="train").column("label").tolist() == [0, 0, 1, 1]
         assert Dataset(tmp_path / path).column("label").tolist() == [0, 0, 1, 1]
         assert Dataset(tmp_path / "train", split="*").column("label").tolist() == [0, 0, 1, 1]
         assert Dataset(tmp_path / "train/*/COCO_train*").column("label").tolist() == [0, 1]
@@ -96,26 +95,25 @@ def test_sample_names_do_not_silently_divide_a_split_directory(tmp_path, path):
 
 def test_sample_names_do_not_silently_divide_one_class_of_a_split(tmp_path):
     write_files(tmp_path, *coco_names("train/person"))
-    with warns_once("only 1 of the 2 files", 'set split to "*"'):
-        assert len(Dataset(tmp_path / "train/person", split="train")) == 1
+    with pytest.raises(ValueError, match=r'only 1 of the 2 files.*set split to "\*"'):
+        Dataset(tmp_path / "train/person", split="train")
     with does_not_warn():
         assert len(Dataset(tmp_path / "train/person", split="*")) == 2
 
 
-@pytest.mark.parametrize("others", [[], ["cat", "dog"]])
-def test_warns_if_class_names_select_a_split(tmp_path, others):
-    classes = ["bullet_train", *others, "test_tube"]
+def test_raises_if_class_names_may_select_a_split(tmp_path):
+    classes = ["bullet_train", "test_tube"]
     write_files(tmp_path, *(f"{name}/1.png" for name in classes))
-    with pytest.warns(UserWarning, match="a word in names such as bullet_train"):
-        assert len(Dataset(tmp_path, split="train")) == 1
+    with pytest.raises(ValueError, match="a word in names such as bullet_train"):
+        Dataset(tmp_path, split="train")
     with does_not_warn():
         assert Dataset(tmp_path, split="*").column("label").tolist() == list(range(len(classes)))
 
 
-def test_warns_if_data_file_names_divide_a_split_directory(tmp_path):
+def test_raises_if_data_file_names_divide_a_split_directory(tmp_path):
     write_files(tmp_path, *coco_names("train", ".jsonl"), content=b'{"id": 1}\n')
-    with warns_once("only 1 of the 2 files"):
-        assert len(Dataset(tmp_path / "train", split="train")) == 1
+    with pytest.raises(ValueError, match="only 1 of the 2 files"):
+        Dataset(tmp_path / "train", split="train")
     with does_not_warn():
         assert len(Dataset(tmp_path / "train", split="*")) == 2
 

@@ -104,7 +104,7 @@ var parquetBranchURL = lazy.Regexp(`^hf://.*@(~|refs(/|%2F)convert(/|%2F))parque
 
 // loadConfigs returns the configs in the dataset card that match at least one file. If no card declares configs,
 // Options.Config may name a subdirectory instead. If no config matches, the result is a single config named "default"
-// that contains all files.
+// that contains all files, and a card is then a reason for doubt.
 func (s *search) loadConfigs(ctx context.Context) (configs []config, err error) {
 	card, ok := s.lookupFile("README.md")
 	if ok && card.Size > 0 {
@@ -126,7 +126,11 @@ func (s *search) loadConfigs(ctx context.Context) (configs []config, err error) 
 	n := len(configs)
 	configs = slices.DeleteFunc(configs, func(c config) bool { return c.files == nil })
 	if n > 0 && len(configs) == 0 {
-		format.Warn(ctx, card.Name+": ignoring the configs in the dataset card because they match no files")
+		s.doubt(format.Doubt{
+			Cause:        card.Name + ": the configs in the dataset card match no files, so the splits of the other files are unknown",
+			Advice:       "download the files that the card lists, or read the training files alone by selecting them with a pattern",
+			MayBeHeldOut: true,
+		})
 	}
 	if len(configs) == 0 {
 		configs = []config{{Name: "default", files: s.files}}

@@ -224,7 +224,7 @@ func (s *search) classesByFile(samples splitFiles, dir string, known map[string]
 		for _, f := range samples[split] {
 			relPaths = append(relPaths, strings.TrimPrefix(s.relPath(f), dir))
 		}
-		for i, rest := range trimToClassDirs(relPaths, split, known) {
+		for i, rest := range trimToClassDirs(relPaths, split, len(samples) > 1, known) {
 			f := samples[split][i]
 			c := class{root: strings.TrimSuffix(f.Name[:len(f.Name)-len(rest)], "/")}
 			if name, _, ok := strings.Cut(rest, "/"); ok {
@@ -238,7 +238,8 @@ func (s *search) classesByFile(samples splitFiles, dir string, known map[string]
 
 // trimToClassDirs shortens the sample paths of a split so that each starts at its class directory. It removes the
 // split's directory and any parent directories shared by all classes. known is the set of class names found so far.
-func trimToClassDirs(relPaths []string, split string, known map[string]bool) []string {
+// hasSiblings indicates that there are other splits, so that a name such as testset denotes one.
+func trimToClassDirs(relPaths []string, split string, hasSiblings bool, known map[string]bool) []string {
 	trimmed := make([]string, len(relPaths))
 	parents := map[string]bool{}
 	hasSubdirs := false
@@ -248,7 +249,7 @@ func trimToClassDirs(relPaths []string, split string, known map[string]bool) []s
 			name, rest, ok := strings.Cut(rel[at:], "/")
 			if !ok {
 				return trimCommonDirs(relPaths, known) // the split has no directory
-			} else if name == split || slices.Contains(splitsInName(name), keywords[split]) {
+			} else if name == split || slices.Contains(splitsInName(name), keywords[split]) || hasSiblings && isSplitDir(name, split) {
 				trimmed[i] = rest
 				parents[rel[:at]] = true
 				hasSubdirs = hasSubdirs || strings.Contains(rest, "/")

@@ -37,7 +37,7 @@ func FuzzDescriptions(f *testing.F) {
 		inferRule(rels, len(text)%2 == 0)
 		s.patternFor(files[:1])
 		s.findCopy(all.Lookup("csv"), files, func(filePair) bool { return true })
-		for i, rest := range trimToClassDirs(rels, "train", nil) {
+		for i, rest := range trimToClassDirs(rels, "train", true, nil) {
 			if !strings.HasSuffix("/"+rels[i], "/"+rest) {
 				t.Errorf("%q is not the end of %q", rest, rels[i])
 			}

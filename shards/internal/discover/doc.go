@@ -42,9 +42,13 @@
 //   - The outermost directory with a keyword wins: val/train/ is in the validation split only.
 //   - More layouts are recognized: training_data/{train,test}.csv, test.csv next to train/, and
 //     unsupervised-00000-of-00001.csv next to similarly named training shards.
-//   - A keyword may be an ordinary word. blood-test.csv and height.csv are read together, with a warning,
-//     but news_test.csv next to news_train.csv or news.csv is a split. An image directory train/ next to
-//     bus/ is a class. Selecting a split by such a word causes a warning (doubtful_splits.go).
+//   - A keyword inside a word counts if a sibling has another split's keyword in the same place, as in trainset
+//     and testset (compound_splits.go).
+//   - A keyword may be an ordinary word. blood-test.csv next to height.csv is a doubt, but news_test.csv next to
+//     news_train.csv or news.csv is a split. An image directory train/ next to bus/ is a class
+//     (doubtful_splits.go).
+//   - val/cat/ next to cat/ is a split, and the other directories are the training split. A flat test/ next to
+//     classes is a doubt (class_splits.go), and so are unread lists such as val.txt (split_lists.go).
 //   - The outermost directory is the class, as in torchvision, and a dataset with one class still has labels.
 //     A class that is absent from the training split does not renumber the other classes (classes.go).
 //   - Reader settings in a card, such as sep, are ignored with a warning. .huggingface.yaml is not read.

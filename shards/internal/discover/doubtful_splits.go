@@ -4,17 +4,19 @@ package discover
 // earlier division of the data, as in train/COCO_val2014_1.png.
 
 import (
-	"context"
+	"cmp"
 	"fmt"
 	"path"
 	"slices"
 	"strings"
 
+	"github.com/shardfeed/shardfeed/internal/base/fault"
 	"github.com/shardfeed/shardfeed/internal/encoding/stabletext"
 	"github.com/shardfeed/shardfeed/internal/files/slashpath"
 	"github.com/shardfeed/shardfeed/internal/files/splitname"
 	"github.com/shardfeed/shardfeed/shards/internal/discover/filelist"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
+	"github.com/shardfeed/shardfeed/shards/internal/format/folder"
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
@@ -82,14 +84,13 @@ func (s *search) absoluteBase() string {
 
 // isSplitDirName reports whether name denotes one split and has no topic, like train or val2017.
 func isSplitDirName(name string) bool {
-	return len(splitsInName(name)) == 1 && splitname.Topic(name) == ""
+	return len(splitsInName(name)) == 1 && splitname.Topic(name) == "" || splitname.Denoted(name) != ""
 }
 
 // mayContainAllSplits reports whether a directory has a name such as training_data, which people also use for a whole
 // dataset.
 func mayContainAllSplits(name string) bool {
-	words := splitname.Words(name)
-	return slices.Contains(words, "data") || slices.Contains(words, "dataset")
+	return strings.Contains(strings.ToLower(name), "data")
 }
 
 // dividesOneSplit reports whether g divides the samples in one split's directory by words in the names of the samples
@@ -100,55 +101,157 @@ func (s *search) dividesOneSplit(g splitGuess, dir string, relPaths []string) bo
 	if !slices.ContainsFunc(g.names, omitsAssignedSamples) {
 		return false
 	}
-	splitDir := s.enclosingSplitDir(dir, relPaths)
-	return splitDir != "" && !mayContainAllSplits(splitDir) && g.rule.findKeywordPlace(relPaths, true) != inSplitNames
+	return s.isInOneSplit(dir, relPaths) && g.rule.findKeywordPlace(relPaths, true) != inSplitNames
 }
 
-// warnDoubtfulSelection warns if Options.Split omits some of relPaths because of keywords that may not denote splits.
-func (s *search) warnDoubtfulSelection(ctx context.Context, g splitGuess, dir string, relPaths []string, filePerSample bool) {
+// isInOneSplit reports whether relPaths, which are relative to dir, are all in the directory of one split.
+func (s *search) isInOneSplit(dir string, relPaths []string) bool {
+	splitDir := s.enclosingSplitDir(dir, relPaths)
+	return splitDir != "" && !mayContainAllSplits(splitDir)
+}
+
+// isFlat reports whether r finds its keywords only in the names of samples and of the directories directly above them.
+func (r splitRule) isFlat(relPaths []string) bool {
+	return !slices.ContainsFunc(relPaths, func(rel string) bool {
+		splits, element := r(rel)
+		return len(splits) > 0 && element != path.Base(rel) && element != path.Base(path.Dir(rel))
+	})
+}
+
+// hasPair reports whether two names to which r assigns different splits have the same topic, as img_train_1.png and
+// img_test_2.png have.
+func (r splitRule) hasPair(relPaths []string) bool {
+	splitOfTopic := map[string]string{}
+	for _, rel := range relPaths {
+		if splits, element := r(rel); len(splits) > 0 {
+			topic := splitname.Topic(element)
+			if other, seen := splitOfTopic[topic]; seen && other != splits[0] {
+				return true
+			}
+			splitOfTopic[topic] = splits[0]
+		}
+	}
+	return false
+}
+
+// haveFreeNames reports whether the files are named by titles or random identifiers, so that a few of the names contain a
+// split keyword by chance.
+func haveFreeNames(relPaths []string) bool {
+	const maxTopics = 100
+	topics := map[string]bool{}
+	for _, rel := range relPaths {
+		if topics[splitname.Topic(path.Base(rel))] = true; len(topics) > maxTopics {
+			return true
+		}
+	}
+	return false
+}
+
+// hasOrdinaryKeywords reports whether the keywords by which g divides the files should be ignored. It returns an error if
+// they may denote splits as well as be ordinary words, and Options.Split would omit files because of them.
+func (s *search) hasOrdinaryKeywords(g splitGuess, data dataListing) (bool, error) {
+	switch {
+	case len(g.names) == 0:
+		return false, nil
+	case s.Split != allSplits && data.filePerSample && s.dividesOneSplit(g, data.dir, data.relPaths):
+		return true, nil
+	case !s.selectsSplits():
+		return !g.isUnambiguous, nil
+	case s.isExplicitFileList():
+		return false, nil
+	case !g.isUnambiguous && !data.filePerSample:
+		// final_test.csv and reviews.csv have no training split to select, but news_train.csv and labels.csv have.
+		lacksTraining := keywords[s.Split] == "train" && g.counts["train"] == 0
+		return lacksTraining || haveFreeNames(g.unassigned), nil
+	case !g.isUnambiguous && g.rule.isFlat(data.relPaths) && !g.rule.hasPair(data.relPaths):
+		return true, nil
+	}
+	return false, s.checkSelection(g, data)
+}
+
+// checkSelection returns an error if Options.Split omits files because of keywords that may not denote splits.
+func (s *search) checkSelection(g splitGuess, data dataListing) error {
 	var requested []string
 	for name := range strings.SplitSeq(s.Split, "+") {
 		split := keywords[strings.TrimSpace(name)]
 		if !slices.Contains(g.names, split) {
-			return // the split has a custom name, or does not exist
+			return nil // the split has a custom name, or does not exist
 		}
 		requested = append(requested, split)
 	}
 	isRequested := func(split string) bool { return slices.Contains(requested, split) }
-	isRequestedDir := func(name string) bool {
-		return isSplitDirName(name) && isRequested(splitsInName(name)[0]) && !mayContainAllSplits(name)
-	}
+	isRequestedDir := func(name string) bool { return isRequested(splitname.Denoted(name)) && !mayContainAllSplits(name) }
 
-	splitDir, isDoubtful := s.enclosingSplitDir(dir, relPaths), !g.isUnambiguous
-	switch g.rule.findKeywordPlace(relPaths, filePerSample) {
+	isDoubtful := false
+	switch g.rule.findKeywordPlace(data.relPaths, data.filePerSample) {
 	case inClassNames:
 		isDoubtful = true
 	case inSampleNames:
 		isClassOfRequestedSplit := isRequestedDir(path.Base(path.Dir(s.absoluteBase()))) // such as train/person
-		isDoubtful = isDoubtful || splitDir != "" || isClassOfRequestedSplit || g.unassigned != nil
+		isDoubtful = !g.isUnambiguous || isClassOfRequestedSplit
 	case inDataFileNames:
-		isDoubtful = isDoubtful || isRequestedDir(splitDir)
+		isDoubtful = isRequestedDir(s.enclosingSplitDir(data.dir, data.relPaths))
 	}
 	if !isDoubtful {
-		return
+		return nil
 	}
 
-	count, selectedName, omittedPath := 0, "", ""
-	for _, rel := range slices.Backward(relPaths) {
+	var selected []source.File
+	selectedName, omittedPath := "", ""
+	for i, rel := range data.relPaths {
 		if splits, element := g.rule(rel); slices.ContainsFunc(splits, isRequested) {
-			count, selectedName = count+1, element
+			selected, selectedName = append(selected, data.rowFiles[i]), cmp.Or(selectedName, element)
 		} else {
-			omittedPath = rel
+			omittedPath = cmp.Or(omittedPath, rel)
 		}
 	}
-	advice := fmt.Sprintf("set Options.Split to %q", EveryFile)
-	if parent := dir + filelist.CommonDir(relPaths); parent != "" && s.isDir { // EveryFile would read parent as the only class
-		advice = fmt.Sprintf("open %s/%s and %s", strings.TrimSuffix(s.path, "/"), parent, advice)
+	if omittedPath == "" {
+		return nil
 	}
-	if count < len(relPaths) {
-		format.Warn(ctx, fmt.Sprintf("%s: the split %q has only %d of the %d files, and omits others such as %s, "+
-			"because it is selected by a word in names such as %s, which may not denote a split; "+
-			"%s to read every file, or select the files with a glob pattern",
-			s.path, s.Split, count, len(relPaths), omittedPath, selectedName, advice))
+	everything := fmt.Sprintf("set Options.Split to %q", EveryFile)
+	if parent := data.dir + filelist.CommonDir(data.relPaths); parent != "" && s.isDir { // EveryFile would read parent as the only class
+		everything = fmt.Sprintf("open '%s' and %s", s.escape(s.base+path.Clean(parent)), everything)
 	}
+	onlySplit := "move them into a directory of their own, and open that"
+	if p := s.patternFor(selected); len(p) < len(s.path)+maxSuggestion {
+		onlySplit = fmt.Sprintf("open '%s'", p)
+	}
+	return fault.Optionf("shards: %s: the split %q would have only %d of the %d files, and omit others such as %s, "+
+		"because it is selected by a word in names such as %s, which may not denote a split; "+
+		"to read those files alone, %s; if the others are not held-out data, %s",
+		s.path, s.Split, len(selected), len(data.relPaths), omittedPath, selectedName, onlySplit, everything)
+}
+
+// doubtHeldOutData raises the doubts about a config whose files are all read as training data. g is their division by
+// keywords, which is not used.
+func (s *search) doubtHeldOutData(g splitGuess, data dataListing) {
+	if s.Split == allSplits || s.hasMetadata(data) && folder.HasMetadata(data.read) {
+		return
+	}
+	if data.filePerSample {
+		s.doubtSplitsAmongClasses(data.files, data.dir, data.relPaths)
+	} else if len(g.names) > 0 && !s.pathNamesSplits(g.names) && !haveFreeNames(g.unassigned) {
+		s.doubtNamedFiles(g, data)
+	}
+	s.doubtSplitLists(filelist.Subtract(data.files, data.read), data.filePerSample)
+}
+
+// doubtNamedFiles raises a doubt because files with a split keyword in their names, such as final_test.csv, are read
+// together with files that have none.
+func (s *search) doubtNamedFiles(g splitGuess, data dataListing) {
+	isArray := func(rel string) bool { return path.Ext(rel) == ".npy" }
+	namesColumn := slices.Equal(g.names, []string{"validation"}) && slices.ContainsFunc(data.relPaths, isArray) // as valid_mask.npy does
+	if namesColumn {
+		return
+	}
+	training, named := s.filesOfSplit(data, g.rule, "train"), filelist.Subtract(data.read, s.filesOfSplit(data, g.rule, ""))
+	if len(training) == 0 {
+		training = s.filesOfSplit(data, g.rule, "")
+	}
+	s.doubt(format.Doubt{
+		Cause:        fmt.Sprintf("%s: files such as %s would be read together with others whose names suggest the splits %q", s.path, g.unassigned[0], g.names),
+		Files:        namesOf(named),
+		Advice:       s.adviseTrainingFiles(training),
+		MayBeHeldOut: true,
+	})
 }

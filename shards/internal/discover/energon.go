@@ -5,10 +5,13 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"maps"
 	"path"
 	"slices"
 	"strings"
 	"time"
+
+	"go.yaml.in/yaml/v3"
 
 	"github.com/shardfeed/shardfeed/shards/internal/discover/filelist"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
@@ -24,23 +27,20 @@ const (
 	energonTimeout = 5 * time.Second
 )
 
-// warnEnergonSplits warns if the dataset's tar files are assigned to splits by Megatron Energon metadata, which
-// shardfeed does not read.
-func (s *search) warnEnergonSplits(ctx context.Context) {
-	wantsAll := s.Split == allSplits || s.Split == EveryFile
-	choseFiles := !s.isDir && s.Split == ""
-	if wantsAll || choseFiles {
-		return
+// doubtEnergonSplits raises a doubt if Megatron Energon's metadata holds out some of the selected tar files, but not all.
+func (s *search) doubtEnergonSplits(ctx context.Context, selected []source.File) error {
+	if s.Split == allSplits || s.Split == EveryFile || s.isExplicitFileList() {
+		return nil
 	}
-	first := slices.IndexFunc(s.files, func(f source.File) bool { return strings.HasSuffix(f.Name, ".tar") })
+	first := slices.IndexFunc(selected, func(f source.File) bool { return strings.HasSuffix(f.Name, ".tar") })
 	if first < 0 {
-		return
+		return nil
 	}
-	archive := s.files[first]
+	archive := selected[first]
 	if source.IsRemote(archive.Name) {
 		// Energon writes an .idx file for each archive, so skip the request if there is none.
 		if filelist.WithPrefix(s.files, archive.Name+".idx") == nil {
-			return
+			return nil
 		}
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, energonTimeout)
@@ -49,17 +49,73 @@ func (s *search) warnEnergonSplits(ctx context.Context) {
 	for _, dir := range s.energonRoots(archive) {
 		inDir := archive
 		inDir.Name = dir + path.Base(archive.Name)
-		_, err := source.Sibling(ctx, inDir, energonSplits) // runSearch reports a storage failure
-		if err == nil {
-			const text = "%s: shardfeed does not read the splits that Megatron Energon lists in %s, " +
-				"so validation and test shards may be read together with the training shards; " +
-				"specify the tar files of one split in the path, or set Options.Split to %q if you want all of them"
-			format.Warn(ctx, fmt.Sprintf(text, s.path, dir+energonSplits, allSplits))
+		list, err := source.Sibling(ctx, inDir, energonSplits)
+		if errors.Is(err, fs.ErrNotExist) {
+			continue
+		} else if err != nil {
+			return nil // runSearch reports a storage failure
 		}
-		if !errors.Is(err, fs.ErrNotExist) {
-			return
+		splitOf, err := readEnergonSplits(ctx, list, dir)
+		if err != nil {
+			return fmt.Errorf("shards: %s: cannot read the splits of Megatron Energon: %w", dir+energonSplits, err)
+		}
+		s.doubtHeldOutArchives(selected, splitOf, dir+energonSplits)
+		break
+	}
+	return nil
+}
+
+// readEnergonSplits returns the split of each tar file in list, which is the energonSplits file of the directory dir.
+func readEnergonSplits(ctx context.Context, list source.File, dir string) (splitOf map[string]string, err error) {
+	text, err := filelist.ReadSmall(ctx, list)
+	if err != nil {
+		return nil, err
+	}
+	var parsed struct {
+		Parts map[string][]string `yaml:"split_parts"`
+	}
+	if err := yaml.Unmarshal(text, &parsed); err != nil {
+		return nil, err
+	}
+	splitOf = map[string]string{}
+	for _, split := range slices.Sorted(maps.Keys(parsed.Parts)) {
+		for _, pattern := range parsed.Parts[split] {
+			names, err := source.Expand(pattern)
+			if err != nil {
+				return nil, err
+			}
+			for _, name := range names {
+				splitOf[dir+path.Clean(name)] = split
+			}
 		}
 	}
+	return splitOf, nil
+}
+
+// doubtHeldOutArchives raises a doubt if the selected files include both training and held-out archives. splitOf contains
+// the splits that are assigned in the file list.
+func (s *search) doubtHeldOutArchives(selected []source.File, splitOf map[string]string, list string) {
+	var training, heldOut []source.File
+	for _, f := range selected {
+		if split := splitOf[cleanPath(f.Name)]; keywords[split] == "train" {
+			training = append(training, f)
+		} else if split != "" {
+			heldOut = append(heldOut, f)
+		}
+	}
+	if training == nil || heldOut == nil {
+		return
+	}
+	advice := "to read the training files alone, list them in braces, as split.yaml does"
+	if p := s.patternFor(training); len(p) < len(s.path)+maxSuggestion {
+		advice = fmt.Sprintf("to read the training files alone, open '%s'", p)
+	}
+	s.doubt(format.Doubt{
+		Cause:        fmt.Sprintf("%s: the training shards would be read together with shards that Megatron Energon lists in %s as other splits", s.path, list),
+		Files:        namesOf(heldOut),
+		Advice:       advice,
+		MayBeHeldOut: true,
+	})
 }
 
 // energonRoots returns the candidate root directories of the Energon dataset that contains archive: every directory

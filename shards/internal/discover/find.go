@@ -129,7 +129,6 @@ func (s *search) find(ctx context.Context, allConfigs bool) (all []*Found, err e
 	} else if found != nil {
 		return []*Found{found}, nil
 	}
-	s.warnEnergonSplits(ctx)
 	configs := []config{{Name: "default", files: s.files}}
 	if s.Split != EveryFile || s.Config != "" {
 		if configs, err = s.loadConfigs(ctx); err != nil {
@@ -207,6 +206,9 @@ func (s *search) findInConfig(ctx context.Context, c config, seen map[string]boo
 	}
 	chosen = filelist.ExcludeNames(chosen, seen)
 	if err != nil || len(seen) > 0 && !slices.ContainsFunc(chosen, isData) {
+		return nil, err
+	}
+	if err := s.doubtEnergonSplits(ctx, chosen); err != nil {
 		return nil, err
 	}
 	if seen != nil {

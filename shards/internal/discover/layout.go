@@ -10,7 +10,6 @@ import (
 	"regexp"
 	"slices"
 	"strings"
-	"unicode"
 
 	"github.com/shardfeed/shardfeed/internal/base/fault"
 	"github.com/shardfeed/shardfeed/internal/files/splitname"
@@ -70,7 +69,7 @@ type SplitError struct {
 func (e *SplitError) Error() string {
 	names, example := slices.Sorted(maps.Keys(e.Splits)), ""
 	if len(names) > 0 {
-		if p := cmp.Or(e.Splits["train"], e.Splits[names[0]]); len(p) < len(e.Path)+200 {
+		if p := cmp.Or(e.Splits["train"], e.Splits[names[0]]); len(p) < len(e.Path)+maxSuggestion {
 			example = fmt.Sprintf(", such as '%s', or choose one", p)
 		}
 	}
@@ -82,60 +81,88 @@ func (e *SplitError) Error() string {
 }
 
 // inferSplits groups files into splits based on their paths relative to dir. If the paths do not clearly indicate
-// splits, all files are assigned to "train".
+// splits, all files are assigned to "train", with a doubt if some of them may be held out.
 func (s *search) inferSplits(ctx context.Context, files []source.File, dir string) (splitFiles, error) {
 	singleSplit := splitFiles{"train": files}
 	if s.Split == "" && !s.mayHaveSplits(files, dir) {
 		return singleSplit, nil
 	}
-	relPaths, filePerSample, err := s.dataPaths(ctx, files, dir)
+	data, err := s.findData(ctx, files, dir)
 	if err != nil {
 		return singleSplit, nil // the error is reported later, when the files are read
 	}
-	guess, err := s.guessSplits(ctx, files, dir, relPaths, filePerSample)
+	guess, err := s.guessSplits(ctx, data)
 	if err != nil {
 		return nil, err
 	}
-	if s.Split == "" && filePerSample && s.dividesOneSplit(guess, dir, relPaths) {
-		return singleSplit, nil
-	}
-	expectsOnlyTraining := keywords[s.Split] == "train" || s.Split == "" && s.isDir
-	if len(guess.names) == 0 && expectsOnlyTraining {
-		if warned := s.warnCompoundSplitNames(ctx, relPaths); !warned {
-			s.warnPossibleSplits(ctx, files)
+	// byKeywords is the division by whole keywords, wherever they occur. The rules below overrule it in special cases.
+	byKeywords := func() splitFiles {
+		if !s.selectsSplits() && !guess.isUnambiguous {
+			return singleSplit
 		}
+		return s.groupBySplit(data, s.withUserSplits(guess))
 	}
-	if s.Split != "" && s.Split != allSplits {
-		s.warnDoubtfulSelection(ctx, guess, dir, relPaths, filePerSample)
-		guess.rule = s.withUserSplits(guess)
-	} else if use, err := s.checkGuess(ctx, guess, filePerSample); err != nil {
+	if better, reason := s.improveGuess(guess, data); reason != "" {
+		splits := s.groupBySplit(data, s.withUserSplits(better))
+		s.noteOtherSelection(ctx, byKeywords(), splits, data, reason)
+		return splits, s.checkUnassigned(better, data)
+	}
+	if s.hasCustomSplit(guess) {
+		return byKeywords(), nil
+	}
+	isOrdinary, err := s.hasOrdinaryKeywords(guess, data)
+	switch {
+	case err != nil:
 		return nil, err
-	} else if !use {
-		return singleSplit, nil
+	case len(guess.names) > 0 && !isOrdinary:
+		return byKeywords(), s.checkUnassigned(guess, data)
+	case len(guess.names) > 0 && s.selectsSplits():
+		if splitDir := s.enclosingSplitDir(dir, data.relPaths); splitDir != "" {
+			singleSplit = splitFiles{splitOfDir(splitDir): files}
+		}
+		s.noteOtherSelection(ctx, byKeywords(), singleSplit, data, "split keywords in the names of classes and samples no longer select files")
 	}
-	if splits := s.groupBySplit(files, dir, guess.rule, relPaths); len(splits) > 0 {
-		return splits, nil
-	}
+	s.doubtHeldOutData(guess, data)
 	return singleSplit, nil
 }
 
-// dataPaths returns the paths, relative to dir, of the files that contain rows. filePerSample reports whether each
-// file is one sample, as in an image folder. A failure to detect the format is an error only if no split is selected.
-func (s *search) dataPaths(ctx context.Context, files []source.File, dir string) (relPaths []string, filePerSample bool, err error) {
-	f, data, err := all.Choose(ctx, files, s.Format)
+// selectsSplits reports whether Options.Split names particular splits.
+func (s *search) selectsSplits() bool { return s.Split != "" && s.Split != allSplits }
+
+// dataListing describes the files of a config that are divided into splits.
+type dataListing struct {
+	files         []source.File // all files of the config
+	dir           string        // the config's directory
+	read          []source.File // the files in the detected format, including captions and metadata files
+	rowFiles      []source.File // the files that contain rows
+	relPaths      []string      // the paths of rowFiles, relative to dir
+	filePerSample bool          // whether each file is one sample, as in an image folder
+}
+
+// findData detects which of files contain rows. A failure to detect the format is an error only if no split is selected.
+func (s *search) findData(ctx context.Context, files []source.File, dir string) (dataListing, error) {
+	d := dataListing{files: files, dir: dir}
+	f, read, err := all.Choose(ctx, files, s.Format)
 	switch {
 	case err == nil:
-		data = f.RowFiles(data)
+		d.read, d.rowFiles, d.filePerSample = read, f.RowFiles(read), f.Folder
 	case s.Split == "":
-		return nil, false, err
+		return d, err
 	default: // the splits may have different formats
-		data = slices.DeleteFunc(slices.Clone(files), func(f source.File) bool { return !isData(f) })
+		d.read = slices.DeleteFunc(slices.Clone(files), func(f source.File) bool { return !isData(f) })
+		d.rowFiles = d.read
 	}
-	relPaths = make([]string, len(data))
-	for i, file := range data {
-		relPaths[i] = strings.TrimPrefix(s.relPath(file), dir)
+	d.relPaths = make([]string, len(d.rowFiles))
+	for i, file := range d.rowFiles {
+		d.relPaths[i] = strings.TrimPrefix(s.relPath(file), dir)
 	}
-	return relPaths, f != nil && f.Folder, nil
+	return d, nil
+}
+
+// hasMetadata reports whether a file such as metadata.csv selects the samples of the whole config.
+func (s *search) hasMetadata(d dataListing) bool {
+	isMetadata := func(f source.File) bool { return strings.HasPrefix(s.relPath(f), d.dir+"metadata.") }
+	return d.filePerSample && slices.ContainsFunc(d.files, isMetadata)
 }
 
 // splitGuess describes the splits inferred from the names of the data files.
@@ -147,72 +174,130 @@ type splitGuess struct {
 	unassigned    []string       // the data files that belong to no split
 }
 
-// guessSplits infers splits from relPaths, the paths of the data files relative to dir. If dir contains a
+// newGuess returns the division of relPaths by r, and marks it as unambiguous.
+func newGuess(r splitRule, relPaths []string) splitGuess {
+	g := splitGuess{rule: r, isUnambiguous: true}
+	g.counts, g.unassigned = r.count(relPaths)
+	g.names = slices.Sorted(maps.Keys(g.counts))
+	return g
+}
+
+// guessSplits infers splits from the keywords in the paths of the data files. If the config's directory contains a
 // dataset_dict.json, the splits listed there take precedence.
-func (s *search) guessSplits(ctx context.Context, files []source.File, dir string, relPaths []string, filePerSample bool) (g splitGuess, err error) {
-	g.rule, g.isUnambiguous = inferRule(relPaths, filePerSample)
-	saved, err := s.savedSplits(ctx, dir)
+func (s *search) guessSplits(ctx context.Context, data dataListing) (splitGuess, error) {
+	r, isUnambiguous := inferRule(data.relPaths, data.filePerSample)
+	saved, err := s.savedSplits(ctx, data.dir)
 	if err != nil {
-		return g, err
+		return splitGuess{}, err
 	}
 	if saved != nil {
-		g.rule, g.isUnambiguous = namedDirRule(saved), true
+		r, isUnambiguous = namedDirRule(saved), true
 	}
-	g.counts, g.unassigned = g.rule.count(relPaths)
-	g.names = slices.Sorted(maps.Keys(g.counts))
-	if !filePerSample || len(g.names) != 1 {
+	g := newGuess(r, data.relPaths)
+	g.isUnambiguous = isUnambiguous
+	if !data.filePerSample || len(g.names) != 1 {
 		return g, nil
 	}
-	isMetadata := func(f source.File) bool { return strings.HasPrefix(s.relPath(f), dir+"metadata.") }
-	if !g.isUnambiguous || g.unassigned != nil && slices.ContainsFunc(files, isMetadata) {
-		g.rule, g.names = namedDirRule(nil), nil // the keyword is a class name, or a metadata file selects the samples
+	if !g.isUnambiguous || g.unassigned != nil && s.hasMetadata(data) { // the keyword is a class name, or a metadata file selects the samples
+		return splitGuess{rule: namedDirRule(nil), unassigned: data.relPaths}, nil
 	}
 	return g, nil
 }
 
-// checkGuess reports whether to use the inferred splits g when the user has not selected a split. It warns if the
-// file names are ambiguous. It returns an error if the only split is a validation or test split and the remaining
-// files belong to no split.
-func (s *search) checkGuess(ctx context.Context, g splitGuess, filePerSample bool) (use bool, err error) {
-	wholeDir := s.Split == "" && s.isDir
-	switch {
-	case len(g.names) == 0:
-		return false, nil
-	case !g.isUnambiguous:
-		if !filePerSample && s.isDir {
-			format.Warn(ctx, fmt.Sprintf("%s: all files are read together, "+
-				"although some file names suggest the splits %q; "+
-				"set Options.Split to one of them, or to %q to read every file", s.path, g.names, EveryFile))
-		}
-		return false, nil
-	case wholeDir && len(g.names) == 1 && g.unassigned != nil && cmp.Or(keywords[g.names[0]], "train") != "train":
-		alternative := fmt.Sprintf("to %q to read all files", EveryFile)
-		if filePerSample { // EveryFile would read the split's directory as a class
-			alternative = "move the other files into a directory named train"
-		}
-		return false, fault.Optionf("shards: dataset %s has both a %q split and files that belong to no split, such "+
-			"as %s; set Options.Split to %[2]q to read only that split, or %[4]s",
-			s.path, g.names[0], g.unassigned[0], alternative)
+// improveGuess finds the splits that whole keywords do not reveal. reason describes the rule that has found them, and is
+// empty if there are none.
+func (s *search) improveGuess(g splitGuess, data dataListing) (better splitGuess, reason string) {
+	if better, ok := s.guessCompoundSplits(g, data.dir, data.relPaths, data.filePerSample); ok {
+		return better, "names such as trainset and testset now denote splits"
 	}
-	return true, nil
+	if !data.filePerSample {
+		return g, ""
+	}
+	if better, ok := guessSplitsBesideClasses(g, data.relPaths); ok && !s.hasMetadata(data) {
+		return better, "a directory such as val/cat beside cat is now a split, and the other directories are the training split"
+	}
+	return g, ""
+}
+
+// noteOtherSelection records a correction if Options.Split selects other rows or labels from after than from before.
+func (s *search) noteOtherSelection(ctx context.Context, before, after splitFiles, data dataListing, reason string) {
+	if s.Split == "" {
+		return // all files are read as before, or the dataset is refused
+	}
+	was, errBefore := s.selectSplits(ctx, before)
+	is, errAfter := s.selectSplits(ctx, after)
+	if errBefore != nil || errAfter != nil {
+		return
+	}
+	// Split directories are no longer classes, or the labels follow a training split that was not recognized.
+	hadOtherLabels := data.filePerSample && s.isDir && (s.Split == allSplits || before["train"] == nil)
+	isSameRow := func(a, b source.File) bool { return a.Name == b.Name }
+	isRowFile := filelist.AddNames(nil, data.rowFiles)
+	hasRows := func(f *source.File) bool { return isRowFile[f.Name] }
+	if hadOtherLabels || !slices.EqualFunc(source.Filter(was, hasRows), source.Filter(is, hasRows), isSameRow) {
+		format.NoteCorrection(ctx, reason)
+	}
+}
+
+// checkUnassigned returns an error if no split is selected, and the only split of g is a validation or test split beside
+// files that belong to no split.
+func (s *search) checkUnassigned(g splitGuess, data dataListing) error {
+	if s.Split != "" || len(g.names) != 1 || g.unassigned == nil {
+		return nil
+	}
+	isHeldOut := cmp.Or(keywords[g.names[0]], "train") != "train"
+	if !s.isDir { // a pattern selects the other files too
+		isHoldout := func(rel string) bool { return splitname.IsHeldOut(format.TrimExt(rel)) }
+		if isHeldOut && !s.pathNamesSplits(g.names) || slices.ContainsFunc(g.unassigned, isHoldout) {
+			s.doubtNamedFiles(g, data)
+		}
+		return nil
+	}
+	if !isHeldOut {
+		return nil
+	}
+	return fault.Optionf("shards: dataset %s has both a %q split and files that belong to no split, such as %s; %s; "+
+		"to read the split, set Options.Split to %[2]q; if these are not held-out data, set Options.Split to %[5]q to read all files",
+		s.path, g.names[0], g.unassigned[0], s.adviseTrainingFiles(s.filesOfSplit(data, g.rule, "")), EveryFile)
+}
+
+// filesOfSplit returns the data files that r assigns to split, or to no split if split is empty.
+func (s *search) filesOfSplit(data dataListing, r splitRule, split string) []source.File {
+	return source.Filter(data.read, func(f *source.File) bool {
+		splits, _ := r(strings.TrimPrefix(s.relPath(*f), data.dir))
+		return slices.Contains(splits, split) || split == "" && len(splits) == 0
+	})
+}
+
+// hasCustomSplit reports whether Options.Split contains a name such as "holdout" that g does not know.
+func (s *search) hasCustomSplit(g splitGuess) bool {
+	return s.selectsSplits() && slices.ContainsFunc(strings.Split(s.Split, "+"), g.isCustomName)
+}
+
+func (g splitGuess) isCustomName(name string) bool {
+	name = strings.TrimSpace(name)
+	return g.counts[name] == 0 && keywords[name] == ""
 }
 
 // withUserSplits extends g.rule to recognize any nonstandard split names in Options.Split, such as "holdout".
 func (s *search) withUserSplits(g splitGuess) splitRule {
 	r := g.rule
 	for name := range strings.SplitSeq(s.Split, "+") {
-		name = strings.TrimSpace(name)
-		if g.counts[name] == 0 && keywords[name] == "" {
-			r = wordRule(name).withFallback(r, nil)
+		if s.selectsSplits() && g.isCustomName(name) {
+			r = wordRule(strings.TrimSpace(name)).withFallback(r, nil)
 		}
 	}
 	return r
 }
 
-// groupBySplit groups files into splits by applying r to their paths relative to dir. Splits that contain none of the
-// data files in relPaths are omitted.
-func (s *search) groupBySplit(files []source.File, dir string, r splitRule, relPaths []string) splitFiles {
+// groupBySplit groups the files of a config into splits by applying r to their paths. Splits without data files are
+// omitted. If none remains, all files are assigned to "train".
+func (s *search) groupBySplit(data dataListing, r splitRule) splitFiles {
+	files, dir, relPaths := data.files, data.dir, data.relPaths
 	counts, _ := r.count(relPaths)
+	if len(counts) == 0 {
+		return splitFiles{"train": files}
+	}
 	l := splitFiles{}
 	for _, f := range files {
 		splits, _ := r(strings.TrimPrefix(s.relPath(f), dir))
@@ -236,52 +321,13 @@ func (s *search) mayHaveSplits(files []source.File, dir string) bool {
 	for i, last := 0, ""; i < len(files) && !found; i++ {
 		rel := s.relPath(files[i])
 		changed := rel[max(0, filelist.CommonPrefixLen(last, rel)-3):]
-		found, last = mayHaveKeyword(changed) || strings.Contains(changed, "-of-"), rel
+		found, last = mayHaveKeyword(changed) || strings.Contains(changed, "-of-") || mayNameSplitList(changed), rel
+		if !found && strings.IndexByte(changed, '/') >= 0 { // holdout/ or held_out/
+			dir := strings.ToLower(path.Dir(rel))
+			found = strings.Contains(dir, "out") && (strings.Contains(dir, "hold") || strings.Contains(dir, "held"))
+		}
 	}
 	return found
-}
-
-// warnCompoundSplitNames warns about pairs of names such as trainset.csv and testset.csv, which are not recognized as
-// splits because the keyword is part of a longer word. It reports whether it warned.
-func (s *search) warnCompoundSplitNames(ctx context.Context, relPaths []string) (warned bool) {
-	dir, names := filelist.CommonDir(relPaths), map[string]string{}
-	for _, rel := range relPaths {
-		name, _, _ := strings.Cut(rel[len(dir):], "/")
-		if mayHaveKeyword(name) {
-			names[strings.ToLower(name)] = name
-		}
-	}
-	for _, name := range slices.Sorted(maps.Keys(names)) {
-		before, after, ok := strings.Cut(strings.Replace(name, "training", "train", 1), "train")
-		if !ok {
-			continue
-		}
-		for _, word := range slices.Sorted(maps.Keys(keywords)) {
-			if other := names[before+word+after]; other != "" && keywords[word] != "train" {
-				format.Warn(ctx, fmt.Sprintf("%s: %s and %s are read together, although they may be different splits; "+
-					"open one of them, or set Options.Split to %q to read every file", s.path, names[name], other, EveryFile))
-				return true
-			}
-		}
-	}
-	return false
-}
-
-// warnPossibleSplits warns if the file names suggest both training and held-out data. It also considers files that
-// are not read, such as Pascal VOC's train.txt.
-func (s *search) warnPossibleSplits(ctx context.Context, files []source.File) {
-	var mixture splitname.Mixture
-	for _, f := range files {
-		if !mayHaveKeyword(s.relPath(f)) || !isData(f) {
-			continue
-		}
-		if training, heldOut, found := mixture.Add(s.relPath(f)); found {
-			format.Warn(ctx, fmt.Sprintf("%s: all rows are read as training data, although %s and %s suggest several splits; "+
-				"move the training files into a directory named train, or set Options.Split to %q to read every file",
-				s.path, training, heldOut, EveryFile))
-			return
-		}
-	}
 }
 
 // wordRule returns a rule that assigns a file to split if its path contains the split name as a whole word. It is
@@ -314,9 +360,9 @@ func (s *search) savedSplits(ctx context.Context, dir string) ([]string, error) 
 	return saved.Splits, nil
 }
 
-// selectSplits returns the files of the splits selected by Options.Split. It returns a SplitError if a directory has
-// several splits and none is selected.
-func (s *search) selectSplits(ctx context.Context, splits splitFiles) ([]source.File, error) {
+// selectSplits returns the files of the splits selected by Options.Split. It returns a SplitError if a directory or
+// pattern has several splits and none is selected.
+func (s *search) selectSplits(_ context.Context, splits splitFiles) ([]source.File, error) {
 	names := splits.names()
 	if s.Split != "" && (s.Split != allSplits || splits[allSplits] != nil) {
 		var chosen []string
@@ -336,7 +382,7 @@ func (s *search) selectSplits(ctx context.Context, splits splitFiles) ([]source.
 	all := splits.concat(names)
 	hasMultipleSplits := slices.ContainsFunc(names, func(name string) bool { return len(splits[name]) < len(all) })
 	switch {
-	case s.isDir && s.Split == "" && hasMultipleSplits:
+	case s.Split == "" && hasMultipleSplits && !s.pathNamesSplits(names):
 		paths := map[string]string{}
 		for _, name := range names {
 			key := name
@@ -349,54 +395,25 @@ func (s *search) selectSplits(ctx context.Context, splits splitFiles) ([]source.
 	case s.isDir:
 		return all, nil
 	}
-	// A pattern selects files explicitly, but a wildcard may match more than the user expects.
-	mixesSplits := hasMultipleSplits && s.Split == ""
-	hasWildcard := strings.ContainsAny(s.pattern, "*?[")
-	if mixesSplits && hasWildcard && len(splitsInName(s.pattern)) < 2 {
-		format.Warn(ctx, fmt.Sprintf("pattern %s matches multiple splits %q; "+
-			"set Options.Split to one of them, or to %q if that is intended", s.path, names, allSplits))
-	}
 	return s.files, nil
+}
+
+// pathNamesSplits reports whether the dataset's path asks for each of splits, because it lists every file or mentions
+// each split, as {train,val}/*.csv does.
+func (s *search) pathNamesSplits(splits []string) bool {
+	if s.isDir || s.isExplicitFileList() {
+		return !s.isDir
+	}
+	slots := splitname.Slots(s.pattern)
+	return !slices.ContainsFunc(splits, func(split string) bool {
+		isMentioned := func(slot splitname.Slot) bool { return slices.Contains(splitsInName(split), slot.Split()) }
+		return !strings.Contains(s.pattern, split) && !slices.ContainsFunc(slots, isMentioned)
+	})
 }
 
 // isSplitDir reports whether the directory name dir denotes split, either exactly or as a variant such as
 // "val2017" for "validation".
 func isSplitDir(dir, split string) bool {
-	if dir == split {
-		return true
-	}
-	return slices.Contains(splitsInName(dir), keywords[split]) && splitname.Topic(dir) == ""
-}
-
-// patternFor returns a path or glob pattern that selects files, for use in error messages. It is built from the
-// shortest name prefixes that no other data file shares.
-func (s *search) patternFor(files []source.File) string {
-	var others, prefixes []string
-	for _, f := range filelist.ExcludeNames(s.files, filelist.AddNames(nil, files)) {
-		if isData(f) {
-			others = append(others, s.relPath(f))
-		}
-	}
-	hasData := slices.ContainsFunc(files, isData)
-	for _, f := range files {
-		if hasData && !isData(f) {
-			continue
-		}
-		rel, n := s.relPath(f), 0
-		i, _ := slices.BinarySearch(others, rel)
-		for _, other := range others[max(0, i-1):min(i+1, len(others))] {
-			n = max(n, filelist.CommonPrefixLen(rel, other))
-		}
-		if slash := strings.IndexByte(rel[n:], '/'); slash >= 0 {
-			rel = rel[:n+slash]
-		} else if end := strings.IndexFunc(rel[n:], func(r rune) bool { return r < unicode.MaxASCII && !unicode.IsLetter(r) }); end >= 0 {
-			rel = rel[:n+max(1, end)] + "*"
-		}
-		prefixes = append(prefixes, rel)
-	}
-	prefixes = slices.Compact(prefixes)
-	if len(prefixes) == 1 {
-		return s.base + prefixes[0]
-	}
-	return s.base + "{" + strings.Join(prefixes, ",") + "}"
+	isVariant := slices.Contains(splitsInName(dir), keywords[split]) && splitname.Topic(dir) == ""
+	return dir == split || isVariant || keywords[split] != "" && splitname.Denoted(dir) == keywords[split]
 }

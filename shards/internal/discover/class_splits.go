@@ -1,0 +1,180 @@
+package discover
+
+// This file handles held-out directories that lie among the class directories of an image, audio or video folder.
+
+import (
+	"fmt"
+	"path"
+	"slices"
+	"strings"
+
+	"github.com/shardfeed/shardfeed/internal/files/splitname"
+	"github.com/shardfeed/shardfeed/shards/internal/discover/filelist"
+	"github.com/shardfeed/shardfeed/shards/internal/format"
+	"github.com/shardfeed/shardfeed/shards/internal/source"
+)
+
+// dirsOf returns the directories of relPaths, each with a final slash, without adjacent duplicates.
+func dirsOf(relPaths []string) (dirs []string) {
+	dirOf := format.MemoizeByDir(func(dir string) string { return dir })
+	for _, rel := range relPaths {
+		if dir := dirOf(rel); dirs == nil || dir != dirs[len(dirs)-1] {
+			dirs = append(dirs, dir)
+		}
+	}
+	return dirs
+}
+
+// splitOfDir returns the split that a directory's name suggests, or "" if it suggests none or several.
+func splitOfDir(name string) string {
+	switch splits := splitsInName(name); {
+	case len(splits) == 1:
+		return splits[0]
+	case splitname.Denoted(name) != "":
+		return splitname.Denoted(name)
+	case splitname.IsHeldOut(name):
+		return name // such as holdout
+	}
+	return ""
+}
+
+// classLevel describes the outermost directories in which samples differ. They are classes, splits or a mix of both.
+type classLevel struct {
+	parent  string              // the directory that contains all samples
+	subdirs map[string][]string // the subdirectories of each directory in parent
+	names   []string            // the keys of subdirs, in the order of the listing
+}
+
+func newClassLevel(dirs []string) classLevel {
+	l := classLevel{parent: filelist.CommonDir(dirs), subdirs: map[string][]string{}}
+	for _, dir := range dirs {
+		name, rest, ok := strings.Cut(dir[len(l.parent):], "/")
+		if !ok {
+			continue
+		}
+		inner, seen := l.subdirs[name]
+		if !seen {
+			l.names = append(l.names, name)
+		}
+		if sub, _, ok := strings.Cut(rest, "/"); ok && (inner == nil || inner[len(inner)-1] != sub) {
+			inner = append(inner, sub)
+		}
+		l.subdirs[name] = inner
+	}
+	return l
+}
+
+// repeatsClasses reports whether the directory name has a subdirectory that is named like one of its siblings, as val/cat
+// is named like cat.
+func (l classLevel) repeatsClasses(name string) bool {
+	return slices.ContainsFunc(l.subdirs[name], func(sub string) bool {
+		_, isSibling := l.subdirs[sub]
+		return isSibling && sub != name
+	})
+}
+
+// guessSplitsBesideClasses recognizes val/cat beside cat as a validation split, and the other samples as the training
+// split. relPaths lists the samples, and g is their division by keywords alone.
+func guessSplitsBesideClasses(g splitGuess, relPaths []string) (better splitGuess, ok bool) {
+	if g.unassigned == nil {
+		return g, false
+	}
+	level := newClassLevel(dirsOf(relPaths))
+	splitOf, isClass := map[string]string{}, map[string]bool{}
+	for _, name := range level.names {
+		if !level.repeatsClasses(name) {
+			continue
+		}
+		if split := splitOfDir(name); split != "" {
+			splitOf[name] = split
+			for _, sub := range level.subdirs[name] {
+				isClass[sub] = true
+			}
+		}
+	}
+	if len(splitOf) == 0 {
+		return g, false
+	}
+	for _, name := range level.names {
+		isTrainingSplit := splitOf[name] == "train" || splitname.Denoted(name) == "train" && !isClass[name] && level.subdirs[name] != nil
+		if isTrainingSplit {
+			return g, false
+		}
+		if !isClass[name] && splitname.IsHeldOut(name) { // an unlabeled test/ beside val/cat
+			splitOf[name] = splitOfDir(name)
+		}
+	}
+	return newGuess(func(rel string) ([]string, string) {
+		name, _, isDir := strings.Cut(strings.TrimPrefix(rel, level.parent), "/")
+		if split := splitOf[name]; isDir && split != "" {
+			return []string{split}, name
+		}
+		return []string{"train"}, name
+	}, relPaths), true
+}
+
+// doubtSplitsAmongClasses raises a doubt if samples that are all read as training data include a directory such as test/,
+// which may be a split as well as a class. relPaths lists the samples among files, relative to dir.
+func (s *search) doubtSplitsAmongClasses(files []source.File, dir string, relPaths []string) {
+	dirs := dirsOf(relPaths)
+	level := newClassLevel(dirs)
+	isInside := func(prefixes []string) func(*source.File) bool {
+		return func(f *source.File) bool {
+			rel := strings.TrimPrefix(s.relPath(*f), dir)
+			return slices.ContainsFunc(prefixes, func(prefix string) bool { return strings.HasPrefix(rel, prefix) })
+		}
+	}
+	for _, name := range level.names {
+		if level.repeatsClasses(name) && splitOfDir(name) == "train" {
+			s.doubt(format.Doubt{
+				Cause:        fmt.Sprintf("%s: the directory %q seems to be a split, because it contains classes that also lie beside it", s.path, name),
+				Advice:       s.adviseTrainingFiles(source.Filter(files, isInside([]string{level.parent + name + "/"}))),
+				MayBeHeldOut: true,
+			})
+			return
+		}
+	}
+	if s.enclosingSplitDir(dir, relPaths) != "" {
+		return // train/test/ is a class
+	}
+	var heldOut []string
+	isHeldOut := map[string]bool{}
+	for _, d := range dirs {
+		for end := len(level.parent); end < len(d); {
+			name, _, _ := strings.Cut(d[end:], "/")
+			end += len(name) + 1
+			if _, seen := isHeldOut[name]; !seen {
+				isHeldOut[name] = splitname.IsHeldOut(name) && !hasNegation(name, dirs) && !strings.Contains(s.pattern, name)
+			}
+			if isHeldOut[name] {
+				heldOut = append(heldOut, d[:end])
+				break
+			}
+		}
+	}
+	if heldOut = slices.Compact(heldOut); heldOut == nil {
+		return
+	}
+	training := filelist.Subtract(files, source.Filter(files, isInside(heldOut)))
+	if !slices.ContainsFunc(training, func(f source.File) bool { return format.IsMediaFile(f.Name) }) {
+		return // all samples are held out, as in cat/test and dog/test
+	}
+	s.doubt(format.Doubt{
+		Cause:        fmt.Sprintf("%s: the directory %q seems to be a split, but would be read with the training classes", s.path, path.Clean(heldOut[0])),
+		Advice:       s.adviseTrainingFiles(training),
+		MayBeHeldOut: true,
+	})
+}
+
+// hasNegation reports whether one of dirs is the opposite of name, as "1_invalid" is of "0_valid".
+func hasNegation(name string, dirs []string) bool {
+	letters := func(name string) string { return strings.Join(splitname.Words(name), "") }
+	for _, dir := range dirs {
+		for other := range strings.SplitSeq(dir, "/") {
+			if prefix, ok := strings.CutSuffix(letters(other), letters(name)); ok && slices.Contains([]string{"in", "no", "non", "not", "un"}, prefix) {
+				return true
+			}
+		}
+	}
+	return false
+}
