@@ -179,7 +179,7 @@ func TestUnsupportedDirectoryLayoutsAreRecognized(t *testing.T) {
 	})
 }
 
-func TestFilesWithUnrelatedSchemasCauseWarning(t *testing.T) {
+func TestFilesWithUnrelatedSchemasAreReported(t *testing.T) {
 	const document, attributes = `{"id": "a", "source": "s", "text": "t"}`, `{"id": "a", "source": "s", "attributes": {"x": 1}}`
 	const warning = "seem to belong to different tables"
 	type score struct {
@@ -197,12 +197,9 @@ func TestFilesWithUnrelatedSchemasCauseWarning(t *testing.T) {
 		}
 		return files
 	}
-	dolma := map[string]string{"documents/0.jsonl": document, "attributes/a/0.jsonl": attributes}
 	onlyID := shards.Options{Columns: []string{"id"}}
 	checkFolders(t, map[string]folderCase{
-		"dolma":         {files: dolma, opts: onlyID, rows: 2, message: `/attributes/a/0.jsonl and /documents/0.jsonl .*\["attributes"\].*\["text"\]`},
-		"parquet":       {files: map[string]string{"a/0.parquet": encodeParquet(t, text{"a", "t"}), "b/0.parquet": encodeParquet(t, score{"a", 1})}, opts: onlyID, rows: 2, message: warning},
-		"csv":           {files: map[string]string{"orders.csv": "id,userId,sum\n1,a,2\n", "users.csv": "id,userId,age\n1,a,2\n"}, opts: onlyID, rows: 2, message: warning},
+		"parquet":       {files: map[string]string{"0.parquet": encodeParquet(t, text{"a", "t"}), "1.parquet": encodeParquet(t, score{"a", 1})}, opts: onlyID, rows: 2, message: warning},
 		"keys between":  {files: jsonl(document, `{"id": "a"}`, attributes), opts: onlyID, rows: 3, message: warning},
 		"one more":      {files: jsonl(`{"id": 1}`, `{"id": 1, "a": 2}`, `{"id": 1, "a": 2, "b": 3}`), opts: onlyID, rows: 3},
 		"one each":      {files: jsonl(`{"id": 1, "text": "t", "a": 2}`, `{"id": 1, "text": "t", "b": 3, "c": 4}`), opts: onlyID, rows: 2},
@@ -212,8 +209,8 @@ func TestFilesWithUnrelatedSchemasCauseWarning(t *testing.T) {
 		"only a year":   {files: jsonl(`{"id": 1, "year": 1, "a": 1, "b": 1, "c": 1}`, `{"id": 1, "year": 1, "x": 1, "y": 1, "z": 1}`), opts: shards.Options{Columns: []string{"id", "year"}}, rows: 2, message: warning},
 		"other members": {files: jsonl(`{"id": 1, "o": {"a": 2}}`, `{"id": 1, "o": {"b": 3}}`), opts: onlyID, rows: 2},
 	})
-	checkWarning(t, writeFiles(t, t.TempDir(), dolma), shards.Options{Nulls: true}, 2, warning)
-	checkWarning(t, writeFiles(t, t.TempDir(), dolma), shards.Options{Nulls: true, Columns: []string{"text"}}, 2, warning)
+	checkWarning(t, writeFiles(t, t.TempDir(), jsonl(document, attributes)), shards.Options{Nulls: true}, 2, warning)
+	checkWarning(t, writeFiles(t, t.TempDir(), jsonl(document, attributes)), shards.Options{Nulls: true, Columns: []string{"text"}}, 2, warning)
 	sparse := jsonl(`{"id": 1, "a": 1}`, `{"id": 1, "b": 1}`, `{"id": 1, "a": 1, "b": 1}`)
 	checkWarning(t, writeFiles(t, t.TempDir(), sparse), shards.Options{Nulls: true}, 3, "")
 }

@@ -1,7 +1,6 @@
 package shards_test
 
 import (
-	"archive/tar"
 	"archive/zip"
 	"bytes"
 	"fmt"
@@ -73,19 +72,6 @@ func inZip(t *testing.T, files tree) string {
 	return inDirectory(t, tree{"a.zip": archive.String()}) + "/a.zip"
 }
 
-func inTar(t *testing.T, files tree) string {
-	var archive bytes.Buffer
-	w := tar.NewWriter(&archive)
-	for _, name := range slices.Sorted(maps.Keys(files)) {
-		if err := w.WriteHeader(&tar.Header{Name: "./" + name, Size: int64(len(files[name]))}); err != nil {
-			t.Fatal(err)
-		}
-		w.Write([]byte(files[name]))
-	}
-	w.Close()
-	return inDirectory(t, tree{"a.tar": archive.String()}) + "/a.tar"
-}
-
 // readLabeled returns the label and the first bytes of each image at path, and the warnings and error as one text.
 func readLabeled(t *testing.T, path string) (rows []string, messages string) {
 	var warnings []string
@@ -145,7 +131,6 @@ func renameAll(rename func(string) string) remedy {
 func TestDesktopFaultsAndTheirAdvice(t *testing.T) {
 	var (
 		pets          = photos("cat", "dog")
-		documents     = tree{"0.txt": "a", "1.txt": "b"}
 		table         = "x,y\n1,2\n3,4\n"
 		anyContainer  = []container{inDirectory, inZip}
 		removeClutter = removeNamed(`remove everything named "(.*)" from`)
@@ -190,10 +175,6 @@ func TestDesktopFaultsAndTheirAdvice(t *testing.T) {
 		{"Nextcloud", anyContainer, pets.with("ant/0.jpg.nextcloud", fakeJPEG("")), 4, "placeholder", download, false, 5},
 		{"only two underscores", []container{inZip}, tree{"cat/__a__1.jpg": fakeJPEG("")}, 0, "__a__1.jpg: files whose names", unzip, true, 1},
 		{"only placeholders", anyContainer, tree{"ant/.0.jpg.icloud": fakeJPEG("")}, 0, "placeholder", download, false, 1},
-		{"iCloud in a tar", []container{inTar}, documents.with("x/.2.txt.icloud", "c"), 2, "placeholder", download, false, 3},
-		{"Thumbs.db", []container{inTar}, documents.with("Thumbs.db", "x"), 3, "unpacked archive would give other rows", removeClutter, false, 2},
-		{"README", []container{inTar}, documents.with("README.txt", "x"), 3, "README.txt: this seems to be documentation", removeClutter, false, 2},
-		{"checkpoints", []container{inTar}, documents.with(".ipynb_checkpoints/0-checkpoint.txt", "a"), 3, "editor", removeClutter, false, 2},
 		{"HEIC", anyContainer, heics, 0, "HEIC photos are not supported", convert, false, 2},
 		{"HEIC beside JPEG", anyContainer, heics.with("cat/1.jpg", fakeJPEG(""), "dog/1.jpg", fakeJPEG("")), 2, "HEIC photos are not supported", convert, false, 4},
 		{"Live Photos", anyContainer, heics.with("cat/0.MOV", "video", "dog/0.MOV", "video"), 2, "Live Photos", convert, false, 2},

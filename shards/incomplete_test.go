@@ -95,19 +95,9 @@ func padWithZeros(archive string, size int) string {
 	return archive + strings.Repeat("\x00", size-len(archive))
 }
 
-func TestTrailingBytesInTarArchiveCauseWarning(t *testing.T) {
+func TestTarPaddingIsAccepted(t *testing.T) {
 	sorted := encodeTar(t, "0.txt", "1.txt")
-	unsorted := encodeTar(t, "0.txt", "1.txt", "0.cls", "1.cls")
-	const zeros = "rows may be missing: the tar archive ends at byte 3072 of 30720 and is followed by 27648 zero bytes"
-	cases := map[string]folderCase{
-		"zeros":        {files: filesWithContent(t, padWithZeros(sorted, 30720), "a.tar"), rows: 2, message: zeros},
-		"a round size": {files: filesWithContent(t, padWithZeros(sorted, 1_024_000), "a.tar"), rows: 2, message: "is followed by .* zero bytes"},
-		"compressed":   {files: filesWithContent(t, padWithZeros(sorted, 30720), "a.tgz"), rows: 2, message: zeros},
-		"concatenated": {files: filesWithContent(t, sorted+sorted, "a.tar"), rows: 2, message: "byte 3072 of 6144, and the data after its end marker"},
-		"late data":    {files: filesWithContent(t, padWithZeros(sorted, 1<<20-1)+"x", "a.tar.zst"), rows: 2, message: "the data after its end marker"},
-		"unsorted":     {files: filesWithContent(t, unsorted+sorted, "a.tar"), rows: 2, message: "byte 5120 of 8192, and the data after"},
-		"only zeros":   {files: map[string]string{"a.tar": sorted, "b.tar": padWithZeros("", 30720)}, rows: 2, message: "b.tar: rows may be missing"},
-	}
+	cases := map[string]folderCase{}
 	for _, blocks := range long.Pick(t, []int{6, 20, 42, 126, 2048}, []int{6, 42}) {
 		for _, name := range []string{"a.tar", "a.tgz"} {
 			cases[fmt.Sprint(name, " in records of ", blocks)] = folderCase{files: filesWithContent(t, padWithZeros(sorted, 512*blocks), name), rows: 2}
@@ -121,13 +111,11 @@ func TestTrailingBytesInTarArchiveCauseWarning(t *testing.T) {
 func TestIncompleteDataIsReportedOnEveryOpen(t *testing.T) {
 	defer func(size int64) { cache.MaxEagerBytes = size }(cache.MaxEagerBytes)
 	cache.MaxEagerBytes = 0 // so that opening loads no chunk
-	archive := encodeTar(t, "0.txt", "1.txt")
 	for name, c := range map[string]struct {
 		files         map[string]string
 		path, readers string
 	}{
 		"shards": {filesWithContent(t, twoLines, "a-0-of-3.jsonl a-1-of-3.jsonl"), "*.jsonl", "table stream"},
-		"tar":    {map[string]string{"a.tar": archive, "b.tar": archive + archive}, "", "table"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			data := filepath.Join(writeFiles(t, t.TempDir(), c.files), c.path)

@@ -53,7 +53,7 @@ func writeTarWithNames(t *testing.T, names string) string {
 }
 
 // A WebDataset sample key ends at the first dot in the file name. An accidental dot, as in "Dr.No.png", causes an
-// error or a warning, but a compound extension, as in "a.left.png", does not.
+// error, but a compound extension, as in "a.left.png", does not.
 func TestDotInWebDatasetSampleKeyIsReported(t *testing.T) {
 	for names, cut := range map[string]string{
 		"a.png,a.cls,no.3 east.png,no.3 east.cls,b.png,b.cls": "no.3 east.png",
@@ -67,7 +67,7 @@ func TestDotInWebDatasetSampleKeyIsReported(t *testing.T) {
 			t.Errorf("%s: got %v, want an error about the first dot in %q", names, err, cut)
 		}
 	}
-	checkWarning(t, writeTarWithNames(t, "no.3 east.png,no.4 west.png"), shards.Options{}, 1, "first dot")
+	checkWarning(t, writeTarWithNames(t, "no.3 east.png,no.4 west.png"), shards.Options{Split: "*"}, 1, "first dot")
 	for _, names := range []string{
 		"a.left.png,a.right.png,b.left.png,b.right.png",
 		"a.png,a.seg.png,b.png",

@@ -204,7 +204,6 @@ func (o Options) withDefaults() Options {
 			warn(message)
 		}
 	}
-	o.Warn = format.LimitMixedSplits(o.Warn, o.Split == "all" || o.Split == discover.EveryFile)
 	if o.Unread == nil {
 		o.Unread = func(string) {}
 	}

@@ -31,7 +31,7 @@ func verifyIndex(ctx context.Context, path string, x *index.Index, opts Options,
 		return Verified{}, err
 	}
 	v := newVerifier(len(x.Files.Names), report)
-	v.verifyParts(ctx, x.Located.Dir(), parts, decode)
+	v.verifyParts(ctx, x.Located.Dir(), parts, o.Format.Choice, decode)
 	if x.SelectionRevision == 0 && v.Bad == 0 {
 		for _, reason := range recheckIndexedFiles(ctx, x) {
 			v.reportBad(path, fmt.Errorf("%w; the index needs to be built again", reason))

@@ -12,6 +12,7 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/discover"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 	"github.com/shardfeed/shardfeed/shards/internal/format/json"
+	"github.com/shardfeed/shardfeed/shards/internal/format/webdataset"
 	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
 	"github.com/shardfeed/shardfeed/shards/internal/mapped"
 	"github.com/shardfeed/shardfeed/shards/internal/source"
@@ -95,13 +96,13 @@ func verifyByDecoding(ctx context.Context, path string, f *format.Format, set *f
 			v.reportBad(path, err)
 		}
 	}
-	v.verifyParts(ctx, path, parts, decodeImage)
+	v.verifyParts(ctx, path, parts, set.Choice, decodeImage)
 	return v.Verified
 }
 
 // verifyParts decodes parts in parallel, counts their rows, and reports decoding errors, incompatible schemas and
 // corrupt images.
-func (v *verifier) verifyParts(ctx context.Context, path string, parts []format.Part, decodeImage func([]byte) error) {
+func (v *verifier) verifyParts(ctx context.Context, path string, parts []format.Part, choice format.Choice, decodeImage func([]byte) error) {
 	type result struct {
 		types  []format.Column
 		rows   int
@@ -160,8 +161,17 @@ func (v *verifier) verifyParts(ctx context.Context, path string, parts []format.
 			v.reportBad(parts[i].Name, r.images.Err())
 		}
 	}
-	if warning := schemas.Warning(); warning != "" {
+	unrelated, warning := schemas.Compare()
+	if warning != "" {
 		format.Warn(ctx, warning)
+	}
+	for _, doubt := range []*format.Doubt{webdataset.FindMixedSplits(path, decode.Parts(parts).SplitKeys()), unrelated} {
+		if doubt == nil {
+			continue
+		}
+		if err := choice.Check(*doubt); err != nil {
+			v.reportBad(path, err)
+		}
 	}
 }
 

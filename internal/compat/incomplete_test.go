@@ -1,11 +1,10 @@
 package compat
 
 import (
-	"archive/tar"
 	"fmt"
+	"os"
 	"strings"
 	"testing"
-	"testing/fstest"
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/shards"
@@ -17,7 +16,6 @@ func TestOldIndexWarnsAboutIncompleteData(t *testing.T) {
 	cases := []struct{ name, pattern, rows, warning string }{
 		{"gap", "*.jsonl", "[{0} {2}]", "only 2 of 3 shards"},
 		{"subset", "a-[02]-*.jsonl", "[{0} {2}]", ""}, // the pattern excludes the missing shard
-		{"concatenated", "*.tar", "[{7}]", "after its end marker"},
 	}
 	forReleasesSince(t, eighth, func(t *testing.T, r release) {
 		if r.isRecording() {
@@ -47,6 +45,24 @@ func TestOldIndexWarnsAboutIncompleteData(t *testing.T) {
 	})
 }
 
+// Earlier releases counted only the first of several concatenated tar archives, so their index must be built again.
+func TestOldIndexOfConcatenatedArchivesIsRefused(t *testing.T) {
+	forReleasesSince(t, eighth, func(t *testing.T, r release) {
+		index := r.path("incomplete/concatenated.index")
+		if _, err := os.Stat(index); err != nil {
+			t.Skip("this release reads concatenated archives to their end")
+		}
+		table, err := shards.Open(index, shards.Options{Cache: t.TempDir(), Warn: func(string) {}})
+		if err == nil {
+			defer table.Close()
+			_, err = table.Read(t.Context(), batch.Step{Samples: []int{0}})
+		}
+		if err == nil || !strings.Contains(err.Error(), "run shardfeed index again") {
+			t.Errorf("got %v, want the advice to build the index again", err)
+		}
+	})
+}
+
 // collectOpenWarnings opens the dataset at path without reading any rows, and returns the warnings, one per line.
 func collectOpenWarnings(t *testing.T, path string) (warnings string) {
 	table, err := shards.Open(path, shards.Options{Cache: t.TempDir(), Warn: func(message string) { warnings += message + "\n" }})
@@ -55,16 +71,10 @@ func collectOpenWarnings(t *testing.T, path string) (warnings string) {
 	return warnings
 }
 
-// writeIncompleteData writes a dataset that lacks one of its three numbered shards, and a file that consists of two
-// concatenated tar archives.
+// writeIncompleteData writes a dataset that lacks one of its three numbered shards.
 func writeIncompleteData(t *testing.T, dir string) {
-	var archive strings.Builder
-	w := tar.NewWriter(&archive)
-	check(t, w.AddFS(fstest.MapFS{"0.cls": {Data: []byte("7")}}))
-	check(t, w.Close())
 	writeFiles(t, dir, map[string]string{
 		"a-0-of-3.jsonl": "{\"cls\": 0}\n",
 		"a-2-of-3.jsonl": "{\"cls\": 2}\n",
-		"b.tar":          strings.Repeat(archive.String(), 2),
 	})
 }

@@ -33,6 +33,28 @@ func (m *Mixture) Add(path string) (training, heldOut string, found bool) {
 	return "", "", false
 }
 
+// AddDirs is like Add for a path of directories, but also looks below a directory whose name has other words beside the
+// keyword. So it finds eval_suite/train and eval_suite/test.
+func (m *Mixture) AddDirs(path string) (training, heldOut string, found bool) {
+	end := -1
+	for element := range strings.SplitSeq(path, "/") {
+		end += 1 + len(element)
+		if k, ok := parseSplitName(element); ok {
+			if training, heldOut, found = m.add(k, path[:end]); found || k.otherWords == "" {
+				return training, heldOut, found
+			}
+		}
+	}
+	return "", "", false
+}
+
+// NamesOneSplit reports whether a file or directory name contains exactly one split keyword, in the forms that [Mixture]
+// recognizes.
+func NamesOneSplit(name string) bool {
+	_, ok := parseSplitName(name)
+	return ok
+}
+
 func (m *Mixture) add(k splitKey, path string) (training, heldOut string, found bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()

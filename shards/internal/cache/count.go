@@ -29,6 +29,8 @@ type chunkCount struct {
 	PartColumns []string `json:",omitempty"`
 	// Warnings holds the warnings that are repeated whenever the dataset is opened, even if this chunk is never loaded.
 	Warnings []string `json:",omitempty"`
+	// SplitKeys holds the results of format.Part.SplitKeys.
+	SplitKeys []string `json:",omitempty"`
 
 	types []format.Column
 }
@@ -227,6 +229,7 @@ func (s *scan) countInto(ctx context.Context, i int, dir string, rows *atomic.In
 	}
 	c.Shards, c.Nested = d.Shards, s.sawNested.Load()
 	c.Warnings = format.NeededAtOpen(d.Warnings)
+	c.SplitKeys = parts.SplitKeys()
 	if c.PartColumns, err = s.putPartColumns(partSchemas); err != nil {
 		return nil, err
 	}

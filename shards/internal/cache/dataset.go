@@ -89,6 +89,8 @@ type metadata struct {
 	// Warnings holds the warnings from opening the files, and any header mismatches found while counting rows.
 	// Warnings from decoding are stored with each chunk instead.
 	Warnings []string `json:"warnings,omitempty"`
+	// Doubts holds the doubts that arose from comparing the contents of all files.
+	Doubts []format.Doubt `json:"doubts,omitempty"`
 	// Categories maps each categorical column to its category names.
 	Categories map[string][]string `json:"categories,omitempty"`
 	// Counted is true if the files had to be read to count their rows. Programs read these datasets in random order

@@ -116,6 +116,9 @@ func openFiles(ctx context.Context, path string, f *format.Format, files []sourc
 	if a.err != nil {
 		return nil, a.err
 	}
+	if err := a.checkDoubts(); err != nil {
+		return nil, err
+	}
 	if err := a.checkBadRowLimit(); err != nil { // the entry may have been written with a higher limit
 		return nil, fmt.Errorf("shards: %w", err)
 	}

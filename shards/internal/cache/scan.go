@@ -113,9 +113,7 @@ func (s *scan) run(ctx context.Context) (err error) {
 	if err := s.widenTypes(ctx); err != nil {
 		return err
 	}
-	if warning := s.schemas().Warning(); warning != "" {
-		s.meta.Warnings = append(s.meta.Warnings, warning)
-	}
+	s.compareFiles()
 	for _, c := range s.counts {
 		if c != nil {
 			s.meta.Warnings = append(s.meta.Warnings, c.Warnings...)

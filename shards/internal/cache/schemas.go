@@ -1,10 +1,12 @@
 package cache
 
 import (
+	"fmt"
 	"slices"
 
 	"github.com/shardfeed/shardfeed/shards/internal/decode"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
+	"github.com/shardfeed/shardfeed/shards/internal/format/webdataset"
 )
 
 // schemas collects the schemas of all parts for comparison. The chunks must have been counted.
@@ -17,7 +19,7 @@ func (s *scan) schemas() *decode.Schemas {
 			case c == nil:
 				schemas.Add(p.Name, p.Columns)
 			case c.PartColumns != nil:
-				columns, _ := s.log.GetColumns(c.PartColumns[k]) // a missing record affects only a warning
+				columns, _ := s.log.GetColumns(c.PartColumns[k]) // the log has this record, because it precedes c's
 				schemas.Add(p.Name, columns)
 			case c.Rows[k] > 0:
 				schemas.Add(p.Name, c.types)
@@ -25,6 +27,38 @@ func (s *scan) schemas() *decode.Schemas {
 		}
 	}
 	return &schemas
+}
+
+// compareFiles records in s.meta whether the files belong to different splits or tables. The chunks must have been
+// counted.
+func (s *scan) compareFiles() {
+	var keys []string
+	for _, c := range s.counts {
+		if c != nil {
+			keys = append(keys, c.SplitKeys...)
+		}
+	}
+	unrelated, warning := s.schemas().Compare()
+	if warning != "" {
+		s.meta.Warnings = append(s.meta.Warnings, warning)
+	}
+	s.meta.Doubts = nil
+	for _, doubt := range []*format.Doubt{webdataset.FindMixedSplits(s.path, keys), unrelated} {
+		if doubt != nil {
+			s.meta.Doubts = append(s.meta.Doubts, *doubt)
+		}
+	}
+}
+
+// checkDoubts returns the error for the first doubt from compareFiles that the user has not settled. The doubts are
+// stored with the cache entry, which serves every way of choosing the same files.
+func (d *dataset) checkDoubts() error {
+	for _, doubt := range d.meta.Doubts {
+		if err := d.opts.Format.Choice.Check(doubt); err != nil {
+			return fmt.Errorf("shards: %w", err)
+		}
+	}
+	return nil
 }
 
 // putPartColumns stores the schema of each part of a chunk in the scan log, and returns their keys. It returns nil if

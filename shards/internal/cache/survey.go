@@ -56,6 +56,9 @@ func ScanForIndex(ctx context.Context, path string, f *format.Format, files []so
 	if a.err != nil {
 		return found, nil
 	}
+	if err := s.checkDoubts(); err != nil {
+		return nil, err
+	}
 	v := index.View{Columns: format.ToStored(s.types), Plan: a.plan, Shards: s.meta.Shards}
 	names := retype.ClassNames(s.types, s.meta.Categories)
 	for i, c := range v.Columns {

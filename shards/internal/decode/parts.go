@@ -100,6 +100,16 @@ func (s Parts) WithTypes(columns []format.Column) Parts {
 	return s
 }
 
+// SplitKeys concatenates the results of format.Part.SplitKeys.
+func (s Parts) SplitKeys() (keys []string) {
+	for _, p := range s {
+		if p.SplitKeys != nil {
+			keys = append(keys, p.SplitKeys()...)
+		}
+	}
+	return keys
+}
+
 // FileOf returns the source file that contains row, and the row number within that file.
 func (s Parts) FileOf(ctx context.Context, row int) (string, int) {
 	for _, p := range s[:len(s)-1] {

@@ -1,6 +1,7 @@
 package decode
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -10,7 +11,7 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
 )
 
-// Schemas compares the schemas of files, in order to warn if the files belong to different tables. An example is a
+// Schemas compares the schemas of files, in order to detect files that belong to different tables. An example is a
 // folder with documents in some files and their attributes in others. Reading it as one table produces rows in which
 // most values are null. The zero value is ready to use.
 //
@@ -22,7 +23,8 @@ import (
 //   - They share a content column, such as text.
 //   - They share a numeric column, such as label, and the file adds no more columns than it shares.
 //
-// Sharing only key columns, such as id and source, is not enough.
+// Sharing only key columns, such as id and source, is not enough. It does leave room for a renamed or replaced column,
+// though, if the files are numbered parts of one series, or if nearly all columns are shared. Such files cause only a warning.
 type Schemas struct {
 	files   []string          // the first file with each set of top-level column names
 	columns [][]format.Column // columns[i] belongs to files[i]
@@ -102,12 +104,12 @@ func schemaOf(file string, columns []format.Column) fileSchema {
 	return s
 }
 
-// Warning returns a message that names two files from different tables, or "" if all files seem to belong to the same
-// table. Every file except the widest must be related to a wider file. Two files with no common columns therefore
-// cause no warning if a third file has the columns of both.
-func (s *Schemas) Warning() string {
+// Compare returns a doubt if two files belong to different tables. Otherwise it returns a warning if their columns may
+// also be two versions of one schema, or "" if all files belong together. Every file except the widest must be related
+// to a wider file. Two files with no common columns are therefore accepted if a third file has the columns of both.
+func (s *Schemas) Compare() (doubt *format.Doubt, warning string) {
 	if len(s.files) < 2 {
-		return ""
+		return nil, ""
 	}
 	widestFirst := make([]fileSchema, len(s.files))
 	for i, file := range s.files {
@@ -119,12 +121,28 @@ func (s *Schemas) Warning() string {
 			continue
 		}
 		wide := widestFirst[0]
-		const text = "files %s and %s seem to belong to different tables: columns %q appear only in the first file, " +
-			"and columns %q only in the second; tables are not joined, so missing columns are read as null; " +
-			"open only the directory or files of a single table"
-		return fmt.Sprintf(text, wide.file, narrow.file, wide.columnsNotIn(narrow, 10), narrow.columnsNotIn(wide, 10))
+		cause := fmt.Sprintf("%s and %s seem to belong to different tables: columns %q appear only in the first file, "+
+			"and columns %q only in the second; tables are not joined, so missing columns would be read as null",
+			wide.file, narrow.file, wide.columnsNotIn(narrow, 10), narrow.columnsNotIn(wide, 10))
+		const advice = "open only the directory or files of a single table"
+		if !slices.ContainsFunc(widestFirst[:i], narrow.mayBeOtherVersion) {
+			return &format.Doubt{Cause: cause, Advice: advice}, ""
+		}
+		warning = cmp.Or(warning, cause+"; "+advice)
 	}
-	return ""
+	return nil, warning
+}
+
+// seriesPart matches the parts of a path that vary among the files of one table: numbers, hexadecimal IDs, and the
+// values of Hive partitions.
+var seriesPart = lazy.Regexp(`=[^/]*/|\b[0-9a-f]{4,}\b|[0-9]+`)
+
+// mayBeOtherVersion reports whether s and wide may belong to one table, although they share only key columns.
+func (s fileSchema) mayBeOtherVersion(wide fileSchema) bool {
+	added := len(s.columnsNotIn(wide, len(s.names)))
+	shared := len(s.names) - added
+	series := func(file string) string { return seriesPart().ReplaceAllString(format.TrimCompression(file), "0") }
+	return shared >= 3*added || shared > 0 && series(s.file) == series(wide.file)
 }
 
 // isRelated reports whether s seems to belong to the same table as wide, which has at least as many columns. See

@@ -31,6 +31,8 @@ type SharedTar struct {
 	Images map[string]bool `json:"images,omitempty"` // the columns recognized as images by their content
 	Texts  map[string]bool `json:"texts,omitempty"`  // columns whose extension suggests integers, but that hold text
 	Raw    map[string]bool `json:"raw,omitempty"`    // like Texts, for columns that hold binary data
+	// SplitKeys holds sample keys that name a split, such as train/0.
+	SplitKeys []string `json:"split_keys,omitempty"`
 }
 
 // SharedCSV holds the result of comparing the first lines of a dataset's CSV files.

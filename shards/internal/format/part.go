@@ -66,6 +66,9 @@ type Part struct {
 	// Typed returns a version of the part that uses the types of the given columns instead of inferring them. It
 	// is nil if the part does not infer types. See [TypeInference].
 	Typed func(columns []Column) Part
+
+	// SplitKeys, if not nil, returns examples of an archive's sample keys that name a split. Read must have succeeded.
+	SplitKeys func() []string
 }
 
 // setPartDefaults fills in the Name and Bytes of each part where they are unset. Name defaults to the first file's

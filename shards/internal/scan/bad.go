@@ -53,6 +53,8 @@ func (b *badRows) add(row badRow, cause error, warning string) error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	switch {
+	case errors.Is(cause, format.ErrDoubt):
+		return cause
 	case b.seen[row]:
 		return nil
 	case b.limit <= 0:
@@ -154,7 +156,7 @@ func (s *Stream) isSkippable(ctx context.Context, u *Unit, err error) bool {
 	if isStorageErr || isErrno || ctx.Err() != nil {
 		return false
 	}
-	for _, fatal := range []error{errTooManyBadRows, format.ErrType, format.ErrInColumn, format.ErrUnstreamable, source.ErrPointer} {
+	for _, fatal := range []error{errTooManyBadRows, format.ErrDoubt, format.ErrType, format.ErrInColumn, format.ErrUnstreamable, source.ErrPointer} {
 		if errors.Is(err, fatal) {
 			return false
 		}

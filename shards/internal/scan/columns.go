@@ -26,6 +26,7 @@ type streamSchema struct {
 	firstFile        string          // file that the schema was inferred from
 	firstFileColumns []format.Column // all columns of firstFile; nil if Config.SavedSchema is set
 
+	choice           format.Choice
 	wanted           format.Wanted
 	readOptions      mapped.Options
 	whole            bool        // Options.Whole: values are not flattened, and types may vary between windows
@@ -41,25 +42,32 @@ type streamSchema struct {
 }
 
 // isUnrelated reports whether b starts a file whose columns suggest that it belongs to a different table than the
-// stream's first file. The first such file causes a warning.
-func (h *streamSchema) isUnrelated(b block) bool {
+// stream's first file. If they leave no doubt, it returns an error, unless the user has chosen exactly these files.
+func (h *streamSchema) isUnrelated(b block) (bool, error) {
 	if b.row > 0 || b.path == h.firstFile || b.isFolder {
-		return false
+		return false, nil
 	}
 	var schemas decode.Schemas
 	schemas.Add(h.firstFile, h.firstFileColumns)
 	schemas.Add(b.path, b.columns)
-	warning := schemas.Warning()
+	doubt, warning := schemas.Compare()
+	if doubt != nil {
+		return true, h.choice.Check(*doubt)
+	}
 	if warning != "" {
 		h.unrelatedWarning.Do(func() { h.warn(warning) })
 	}
-	return warning != ""
+	return warning != "", nil
 }
 
 // alignColumns returns the columns of b in schema order, filling missing columns with nulls. It returns an error for
 // a missing, unexpected or unreadable column, unless the options allow it.
 func (h *streamSchema) alignColumns(b *block) ([]format.Column, error) {
-	mayDiffer := !h.isUnrelated(*b) && h.filesMayDiffer()
+	isUnrelated, err := h.isUnrelated(*b)
+	if err != nil {
+		return nil, fmt.Errorf("shards: %w", err)
+	}
+	mayDiffer := !isUnrelated && h.filesMayDiffer()
 	aligned := make([]format.Column, len(h.types))
 	has := make([]bool, len(h.types))
 	for _, c := range b.columns {

@@ -153,7 +153,7 @@ func (s *Stream) sampleUnit(ctx context.Context, u *Unit) (*schemaSample, error)
 	})
 	_, isStorageErr := errors.AsType[storageError](err)
 	hasUsableSample := v.rows > 0 && !isStorageErr && ctx.Err() == nil
-	if err == nil || hasUsableSample {
+	if err == nil || hasUsableSample && !errors.Is(err, format.ErrDoubt) {
 		return v, nil
 	}
 	return v, s.skipRest(ctx, u.Name, 0, err)
@@ -183,6 +183,7 @@ func (s *Stream) newSchema(firstFile string) *streamSchema {
 	h := &streamSchema{indexByName: map[string]int{}, firstFile: firstFile, wanted: s.set.Wanted, readOptions: s.Options.ReadOptions(s.Format), warn: s.warn}
 	h.whole = h.readOptions.Whole
 	h.exact = s.Exact
+	h.choice = s.set.Choice
 	h.allowsMixedTypes = s.hasJSON
 	return h
 }

@@ -44,7 +44,7 @@ func TestWebDatasetGroupsFilesIntoSamples(t *testing.T) {
 		"unsorted":                {Files: []string{"0.tar", unsorted}, Want: joined, WantMessage: "--sort=name"},
 		"unsorted and compressed": {Files: []string{"0.tgz", parttest.Compress(gzip.NewWriter, unsorted)}, Options: format.Options{Refs: true}, Want: joined, WantMessage: "--sort=name"},
 		"a key comes again":       {Files: one("0.txt", "a", "1.txt", "b", "0.txt", "c"), Want: "__key__=0|1|0 txt=a|b|c"},
-		"two directories":         {Files: one("x/0.jpg", "A", "y/0.txt", "a"), Want: "__key__=x/0|y/0 jpg=<A>|null txt=null|a", WantMessage: "put them in one directory"},
+		"two directories":         {Files: one("x/0.jpg", "A", "y/1.txt", "a"), Want: "__key__=x/0|y/1 jpg=<A>|null txt=null|a", WantMessage: "put them in one directory"},
 		"endings of the writer":   {Files: one("__meta__/x.json", "{}", "0.class", " -9223372036854775808", "0.img", parttest.JPEG+"A"), Want: "__key__=0 class=-9223372036854775808 img=<A>"},
 		"no integers":             {Files: one("0.cls", "cat", "0.id", "18446744073709551615"), Want: "__key__=0 cls=cat id=18446744073709551615", WantMessage: "returned unparsed"},
 		"a bad column":            {Files: one("0.txt", "\xe9", "0.cls", "1"), Want: "__key__=0 txt=null cls=1", WantMessage: "row 0: 0.txt: the text is not valid UTF-8"},

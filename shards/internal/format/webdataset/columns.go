@@ -28,6 +28,8 @@ type tarColumns struct {
 	// The columns whose extension implies integers (such as .cls), but whose files contain something else. They are
 	// read as text, or as bytes if they are also in isBinary.
 	isText, isBinary map[string]bool
+	// splitKeys holds the first samples' keys that name a split. The keys of every archive are compared with them.
+	splitKeys []string
 }
 
 // mediaGroup identifies columns that have the same name stem and media type, and differ only in file format, such as
@@ -54,13 +56,18 @@ var integerExt = lazy.Regexp(`^\.(cls2?|class|index|inx|id|count)$`)
 // inferColumns infers the column properties from the first non-empty archive. It examines up to 256 files, or about 8
 // MiB.
 func inferColumns(ctx context.Context, files []source.File) (*tarColumns, error) {
-	c := &tarColumns{map[mediaGroup]string{}, map[string]bool{}, map[string]bool{}, map[string]bool{}}
+	c := &tarColumns{primaryColumn: map[mediaGroup]string{}, isImage: map[string]bool{}, isText: map[string]bool{}, isBinary: map[string]bool{}}
 	textVotes := map[string]int{}   // for each column, the number of text values minus the number of integers
 	keys := map[mediaGroup]string{} // the key of the last sample that had a file in each group
 	count := 0
 	size := int64(0)
 	errStop := errors.New("enough")
+	var sampleKeys []string
 	inspect := func(m tarMember) error {
+		if m.key == "" || m.isLink() {
+			return nil
+		}
+		sampleKeys = append(sampleKeys, m.key)
 		if r := mediaGroupOf(m.column); r.MediaType != nil {
 			if keys[r] == "" {
 				c.primaryColumn[r] = m.column
@@ -99,6 +106,9 @@ func inferColumns(ctx context.Context, files []source.File) (*tarColumns, error)
 			err != errStop && source.IsRemote(files[i].Name) {
 			return nil, (&format.File{File: files[i]}).Err(err)
 		}
+		if !isInSplit(files[i]) {
+			c.splitKeys = selectSplitKeys(sampleKeys)
+		}
 	}
 	for _, column := range slices.Sorted(maps.Keys(textVotes)) {
 		c.isText[column] = textVotes[column] > 0
@@ -120,11 +130,12 @@ func datasetColumns(ctx context.Context, s *format.Set) (*tarColumns, error) {
 		for _, column := range t.Usual {
 			primary[mediaGroupOf(column)] = column
 		}
-		return &tarColumns{primaryColumn: primary, isImage: t.Images, isText: t.Texts, isBinary: t.Raw}, nil
+		return &tarColumns{primaryColumn: primary, isImage: t.Images, isText: t.Texts, isBinary: t.Raw, splitKeys: t.SplitKeys}, nil
 	}
 	c, err := inferColumns(ctx, s.Files)
 	if err == nil && s.Learned != nil {
 		s.Learned.Tar = format.SharedTar{Usual: slices.Sorted(maps.Values(c.primaryColumn)), Images: c.isImage, Texts: c.isText, Raw: c.isBinary}
+		s.Learned.Tar.SplitKeys = c.splitKeys
 	}
 	return c, err
 }

@@ -13,13 +13,23 @@
 //
 // A file that can't be parsed is an error only if its column is read. If some samples have a .jpg and
 // others a .png, all images go into the first sample's column, and likewise for audio and video. The folder
-// __meta__ is skipped. So are links and files without an extension, with a warning.
+// __meta__ is skipped, as is everything that package clutter lists. So are files without an extension, with a
+// warning. A hard or symbolic link has the contents of its target in the archive.
 //
-// The rows end at the archive's end marker. Data after it, or more zeros than a writer's padding, causes a
-// warning that makes shards.Verify fail. Up to 21 KiB of padding is always accepted. Longer padding is accepted
-// if it matches a tar --blocking-factor of 112, 126, or a power of two up to 65536. If the rows weren't
-// counted in advance, the warning comes only when reading reaches the end of the file.
+// Concatenated archives are read to the end of the last one. Other data after an end marker is an error, and so
+// are more zeros than a writer's padding. Up to 21 KiB of padding is always accepted. Longer padding is accepted
+// if it matches a tar --blocking-factor of 112, 126, or a power of two up to 65536.
 //
-// The files of a sample needn't be adjacent, but the archive is then read again. Large files in a local,
-// uncompressed archive aren't copied: the cache refers to them.
+// These raise a [format.Doubt]:
+//
+//   - Sample keys name both a training and a held-out split. The keys of each archive are compared with each other,
+//     and with the dataset's first samples, so the result does not depend on which other archives have been read.
+//     Callers that read every archive also compare all of them, with [FindMixedSplits].
+//   - A link's target is not in the archive, or a file is a cloud drive's placeholder.
+//   - A dot in a file's name has cut its key short.
+//   - The files of each sample are in different directories, such as images/ and labels/.
+//   - A directory, or one of several concatenated archives, is a copy of another.
+//
+// The files of a sample needn't be adjacent, but the archive is then read again, as it is if it has links.
+// Large files in a local, uncompressed archive aren't copied: the cache refers to them.
 package webdataset

@@ -17,6 +17,8 @@ type dottedKeyDetector struct {
 	samples    int
 	counts     map[string]int // the number of samples that have each column
 	firstFiles []dottedFile   // the first file of each column whose name contains a dot
+	// hasPlainPartner holds the columns that share a sample with a column without a dot, as seg.png does with jpg.
+	hasPlainPartner map[string]bool
 }
 
 type dottedFile struct {
@@ -38,8 +40,13 @@ func (d *dottedKeyDetector) addFile(m tarMember) {
 // read.
 func (d *dottedKeyDetector) endSample(columns map[string]bool) {
 	d.samples++
+	hasPlain := false
 	for column := range columns {
 		d.counts[column]++
+		hasPlain = hasPlain || len(d.firstFiles) > 0 && !hasDot(column)
+	}
+	if hasPlain {
+		maps.Copy(d.hasPlainPartner, columns)
 	}
 	var sample []string
 	for i := len(d.firstFiles) - 1; i >= 0 && d.firstFiles[i].sampleColumns == nil; i-- {
@@ -54,15 +61,37 @@ func (d *dottedKeyDetector) endSample(columns map[string]bool) {
 // there is none. primaryColumn maps each group of interchangeable media extensions to the dataset's column for them.
 func (d *dottedKeyDetector) warning(primaryColumn map[mediaGroup]string) string {
 	for _, f := range d.firstFiles {
-		ending := path.Ext(format.TrimCompression(f.column))[1:]
-		onlyDots := !slices.ContainsFunc(f.sampleColumns, func(column string) bool { return !hasDot(column) })
-		plainElsewhere := d.counts[ending] > 0 || primaryColumn[mediaGroupOf(ending)] != ""
-		unique := d.samples > 1 && !slices.ContainsFunc(f.sampleColumns, func(column string) bool { return d.counts[column] > 1 })
-		spaced := strings.Contains(f.column, " ") && d.counts[f.column] == 1
-		looksAccidental := onlyDots && (plainElsewhere || unique)
-		if spaced || looksAccidental {
-			return fmt.Sprintf("file %q is read as column %q of sample %q: %s", f.name, f.column, f.key, firstDotAdvice)
+		if d.looksAccidental(f, primaryColumn) {
+			return f.describe() + ": " + firstDotAdvice
 		}
 	}
 	return ""
+}
+
+// doubt is like warning, but needs more evidence: the file's column must be rare, and never accompany an ordinary one. It
+// returns nil if there is no such file.
+func (d *dottedKeyDetector) doubt(primaryColumn map[mediaGroup]string) *format.Doubt {
+	for _, f := range d.firstFiles {
+		isRare := d.counts[f.column] <= max(1, d.counts[f.lastExt()])
+		if isRare && !d.hasPlainPartner[f.column] && d.looksAccidental(f, primaryColumn) {
+			return &format.Doubt{Cause: f.describe(), Advice: firstDotAdvice}
+		}
+	}
+	return nil
+}
+
+func (d *dottedKeyDetector) looksAccidental(f dottedFile, primaryColumn map[mediaGroup]string) bool {
+	if strings.Contains(f.column, " ") && d.counts[f.column] == 1 {
+		return true
+	}
+	onlyDots := !slices.ContainsFunc(f.sampleColumns, func(column string) bool { return !hasDot(column) })
+	plainElsewhere := d.counts[f.lastExt()] > 0 || primaryColumn[mediaGroupOf(f.lastExt())] != ""
+	unique := d.samples > 1 && !slices.ContainsFunc(f.sampleColumns, func(column string) bool { return d.counts[column] > 1 })
+	return onlyDots && (plainElsewhere || unique)
+}
+
+func (f dottedFile) lastExt() string { return path.Ext(format.TrimCompression(f.column))[1:] }
+
+func (f dottedFile) describe() string {
+	return fmt.Sprintf("file %q is read as column %q of sample %q", f.name, f.column, f.key)
 }

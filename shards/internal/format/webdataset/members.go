@@ -17,14 +17,24 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
-// tarMember is a file in a tar archive. It provides one column of one sample.
+// tarMember is an entry of a tar archive. If it has a key, it provides one column of one sample.
 type tarMember struct {
 	name, key, column string
 	// The offset of the contents in the archive; -1 if the archive is compressed or remote, or the file is sparse.
 	offset  int64
 	size    int64
 	content io.Reader
+	kind    byte   // the entry's tar.Header.Typeflag
+	target  string // the name that a link refers to
+	segment int    // the number of end markers before the entry, if archives were concatenated
 }
+
+func (m *tarMember) isLink() bool { return m.kind == tar.TypeLink || m.kind == tar.TypeSymlink }
+
+func (m *tarMember) isFile() bool { return m.kind == tar.TypeReg || m.kind == tar.TypeGNUSparse }
+
+// cleanName returns the path that a member's name has after unpacking.
+func cleanName(name string) string { return strings.TrimPrefix(path.Clean(name), "/") }
 
 // corruptTarError wraps an error in the structure of a tar archive, as opposed to the contents of one file.
 type corruptTarError struct{ error }
@@ -46,7 +56,7 @@ var (
 	metaMember = lazy.Regexp(`^__[^/]*__(/|$)`)
 )
 
-// forEachMember calls visit for each sample file in the tar archive, in archive order.
+// forEachMember calls visit for each entry of the tar archive, in archive order.
 func forEachMember(ctx context.Context, file *format.File, visit func(tarMember) error) error {
 	in, err := file.OpenSequential(ctx)
 	if err != nil {
@@ -56,9 +66,10 @@ func forEachMember(ctx context.Context, file *format.File, visit func(tarMember)
 	return walkTar(ctx, file, in.(io.ReadSeeker), visit)
 }
 
-// forEachMemberByKey calls visit for each sample file in the tar archive, grouped by sample key. The samples are
-// ordered by the position of their first file.
-func forEachMemberByKey(ctx context.Context, file *format.File, visit func(tarMember) error) error {
+// forEachResolvedMember is like forEachMember, but gives each link the contents of its target. If groupsByKey is set,
+// it visits the files of a sample together, and orders the samples by the position of their first file. It needs random
+// access, so it copies a compressed or remote archive to a temporary file.
+func forEachResolvedMember(ctx context.Context, file *format.File, groupsByKey bool, visit func(tarMember) error) error {
 	in, err := file.OpenSequential(ctx)
 	if err != nil {
 		return err
@@ -80,89 +91,91 @@ func forEachMemberByKey(ctx context.Context, file *format.File, visit func(tarMe
 	var members []tarMember
 	first := map[string]int{}
 	err = walkTar(ctx, file, io.NewSectionReader(r, 0, size), func(m tarMember) error {
-		if m.offset < 0 {
-			return file.Err(errors.New("cannot read an unsorted tar archive that contains sparse files; " +
-				"recreate the archive with tar --sort=name"))
+		members = append(members, m)
+		first[m.key] = cmp.Or(first[m.key], len(members))
+		return nil
+	})
+	if err != nil {
+		return err
+	}
+	resolveLinks(ctx, members)
+	if groupsByKey {
+		slices.SortStableFunc(members, func(a, b tarMember) int { return first[a.key] - first[b.key] })
+	}
+	for _, m := range members {
+		if m.offset < 0 && m.key != "" {
+			return file.Err(errors.New("cannot read sparse files in a tar archive that is unsorted or contains links; " +
+				"recreate the archive with tar --sort=name, and without --sparse"))
 		}
 		m.content = io.NewSectionReader(r, m.offset, m.size)
 		if !inPlace {
 			m.offset = -1
 		}
-		members = append(members, m)
-		first[m.key] = cmp.Or(first[m.key], len(members))
-		return nil
-	})
-	slices.SortStableFunc(members, func(a, b tarMember) int { return first[a.key] - first[b.key] })
-	for ; len(members) > 0 && err == nil; members = members[1:] {
-		err = cmp.Or(visit(members[0]), context.Cause(ctx))
-	}
-	return err
-}
-
-// walkTar calls visit for each sample file in archive, and warns about clutter, links and files without an extension.
-// It reads to the end of the input, so that any trailing checksum is verified.
-func walkTar(ctx context.Context, file *format.File, archive io.ReadSeeker, visit func(tarMember) error) error {
-	in := &positionReader{ReadSeeker: archive}
-	_, err := in.Seek(0, io.SeekCurrent)
-	isSeekable, files := err == nil, tar.NewReader(in)
-	firstSkipped, numSkipped := "", 0
-	warnedKinds := map[clutter.Kind]bool{}
-	for ctx.Err() == nil {
-		h, err := files.Next()
-		if err == io.EOF && !in.eof { // the archive has a proper end marker
-			break
-		} else if err != nil {
-			return corruptTarError{explainTruncation(err)}
-		}
-		if h.Typeflag == tar.TypeDir || h.Typeflag == tar.TypeXGlobalHeader || metaMember().MatchString(h.Name) {
-			continue
-		}
-		parts := memberName().FindStringSubmatch(h.Name)
-		isSample, found := parts != nil && h.Typeflag == tar.TypeReg, clutter.Find(h.Name)
-		// Warn at once, because the row of such a file may end the read.
-		if found.Kind != "" && (isSample || found.Kind == clutter.Placeholder) && !warnedKinds[found.Kind] {
-			warnedKinds[found.Kind] = true
-			format.Warn(ctx, clutterWarning(file.Name, h.Name, found))
-		}
-		if !isSample {
-			if !strings.HasPrefix(path.Base(h.Name), ".") && !format.IsAuxiliary(h.Name) && found.Kind == "" {
-				firstSkipped, numSkipped = cmp.Or(firstSkipped, h.Name), numSkipped+1
-			}
-			continue
-		}
-		m := tarMember{h.Name, parts[1], strings.ToLower(parts[2]), in.offset, h.Size, files}
-		if !isSeekable || h.PAXRecords["GNU.sparse.major"]+h.PAXRecords["GNU.sparse.map"] != "" {
-			m.offset = -1
-		}
-		if err := visit(m); err != nil {
+		if err := cmp.Or(visit(m), context.Cause(ctx)); err != nil {
 			return err
 		}
-	}
-	if numSkipped > 0 {
-		format.Warn(ctx, fmt.Sprintf("%s: skipping links and files without an extension (%s); "+
-			"add file extensions, and recreate the archive with tar --dereference --hard-dereference",
-			file.Name, format.SummarizeNames(fmt.Sprintf("%q", firstSkipped), numSkipped)))
-	}
-	if ctx.Err() != nil {
-		return context.Cause(ctx)
-	}
-	rest := trailer{begin: in.offset}
-	if _, err := io.Copy(&rest, archive); err != nil {
-		return file.Err(explainTruncation(err))
-	}
-	if warning := rest.warning(file.Name); warning != "" {
-		format.Warn(ctx, warning)
 	}
 	return nil
 }
 
-// clutterWarning returns the warning for a member of archive that is a placeholder, or other clutter that is read.
-func clutterWarning(archive, member string, found clutter.Match) string {
-	member = strings.TrimPrefix(path.Clean("/"+member), "/")
-	if found.Kind == clutter.Placeholder {
-		return format.PlaceholderWarning(archive+"/"+member, 1)
+// walkTar calls visit for each entry of archive, and of any archives that were appended to it. It reads to the end of
+// the input, so that any trailing checksum is verified.
+func walkTar(ctx context.Context, file *format.File, archive io.ReadSeeker, visit func(tarMember) error) error {
+	in := &positionReader{ReadSeeker: archive}
+	_, err := in.Seek(0, io.SeekCurrent)
+	isSeekable, files := err == nil, tar.NewReader(in)
+	segment, segmentBegin, previousKey := 0, int64(0), ""
+	for ctx.Err() == nil {
+		h, err := files.Next()
+		if err == io.EOF && !in.eof { // the archive has a proper end marker
+			hasMore, err := skipPadding(ctx, in, segmentBegin)
+			if err != nil {
+				return corruptTarError{err}
+			} else if !hasMore {
+				return nil
+			}
+			files, segment, segmentBegin = tar.NewReader(in), segment+1, in.offset
+			continue
+		} else if err != nil {
+			return corruptTarError{explainTruncation(err)}
+		}
+		if h.Typeflag == tar.TypeXGlobalHeader || metaMember().MatchString(h.Name) {
+			continue
+		}
+		m := tarMember{name: h.Name, offset: in.offset, size: h.Size, content: files, kind: h.Typeflag, target: h.Linkname, segment: segment}
+		isSparse := m.kind == tar.TypeGNUSparse || h.PAXRecords["GNU.sparse.major"]+h.PAXRecords["GNU.sparse.map"] != ""
+		if !isSeekable || isSparse {
+			m.offset = -1
+		}
+		m.assignToSample(ctx, previousKey)
+		previousKey = cmp.Or(m.key, previousKey)
+		if err := visit(m); err != nil {
+			return err
+		}
 	}
-	return format.ClutterWarning(archive+"/"+member, 1, found, format.IsSkippedInDirectory(member))
+	return context.Cause(ctx)
+}
+
+// assignToSample sets m.key and m.column, unless m belongs to no sample. previousKey is the key of the last sample file.
+func (m *tarMember) assignToSample(ctx context.Context, previousKey string) {
+	parts := memberName().FindStringSubmatch(m.name)
+	if parts == nil || !m.isFile() && !m.isLink() {
+		return
+	}
+	kind := clutter.Find(m.name).Kind
+	isCaption := kind == clutter.Documentation && parts[1] == previousKey // as license.txt is after license.jpg
+	if kind != "" && !isCaption {
+		if m.kind == tar.TypeReg && m.segment == 0 {
+			format.NoteCorrection(ctx, "clutter in a tar archive, such as Thumbs.db or README.txt, is no longer read")
+		}
+		return
+	}
+	m.key, m.column = parts[1], strings.ToLower(parts[2])
+	if m.segment > 0 {
+		format.NoteCorrection(ctx, "concatenated tar archives are now read to their end")
+	} else if m.kind == tar.TypeGNUSparse {
+		format.NoteCorrection(ctx, "sparse files in a tar archive are now read")
+	}
 }
 
 // positionReader wraps an io.ReadSeeker, and tracks the current offset and whether a read has hit EOF.
@@ -170,9 +183,15 @@ type positionReader struct {
 	io.ReadSeeker
 	offset int64
 	eof    bool
+	unread []byte // bytes that Read returns before it reads on
 }
 
 func (e *positionReader) Read(b []byte) (int, error) {
+	if len(e.unread) > 0 {
+		n := copy(b, e.unread)
+		e.unread, e.offset = e.unread[n:], e.offset+int64(n)
+		return n, nil
+	}
 	n, err := e.ReadSeeker.Read(b)
 	e.offset, e.eof = e.offset+int64(n), e.eof || n == 0 && err == io.EOF
 	return n, err

@@ -1,11 +1,13 @@
 package webdataset
 
 import (
+	"archive/tar"
 	"bytes"
+	"context"
+	"errors"
 	"fmt"
+	"io"
 	"slices"
-
-	"github.com/shardfeed/shardfeed/shards/internal/format"
 )
 
 const (
@@ -21,43 +23,47 @@ const (
 // decimal numbers are omitted: they divide the sizes of too many ordinary archives.
 var blockingFactors = []int64{32, 64, 112, 126, 128, 256, 512, 1024, 2048, 4096, 8192, 16384, 32768, 65536}
 
-// trailer is an io.Writer that examines the bytes after the end marker of a tar archive.
-type trailer struct {
-	begin   int64 // the offset after the marker, in the uncompressed archive
-	size    int64
-	hasData bool // whether any byte is nonzero
+// skipPadding reads the zeros after the end marker of the archive that began at the offset begin. It reports whether
+// another archive follows, as after cat a.tar b.tar, and leaves in at its first header. Any other data, or more zeros
+// than a writer adds, is an error.
+func skipPadding(ctx context.Context, in *positionReader, begin int64) (hasMore bool, err error) {
+	end := in.offset
+	var block bytes.Buffer
+	for err == nil && !hasMore {
+		block.Reset()
+		if _, err = io.CopyN(&block, in, blockBytes); err != nil && err != io.EOF {
+			return false, explainTruncation(err)
+		} else if ctx.Err() != nil {
+			return false, context.Cause(ctx)
+		}
+		hasMore = bytes.Count(block.Bytes(), []byte{0}) < block.Len()
+	}
+	if hasMore {
+		in.unread, in.offset = block.Bytes(), in.offset-int64(block.Len())
+	}
+	if zeros := in.offset - end; !isPadding(zeros, in.offset-begin) {
+		return false, fmt.Errorf("the tar archive ends at byte %d and is followed by %d zero bytes, but tar padding is normally at most %d bytes; "+
+			"the file is probably an incomplete download, so copy it again; if it is complete, unpack it and pack it again", end, zeros, maxPadding)
+	}
+	if hasMore && !isHeader(in.unread) {
+		return false, fmt.Errorf("the tar archive ends at byte %d, and the data after its end marker is not another archive; "+
+			"the file is corrupt, so copy it again", end)
+	}
+	return hasMore, nil
 }
 
-// Write implements io.Writer.
-func (t *trailer) Write(b []byte) (int, error) {
-	t.size += int64(len(b))
-	t.hasData = t.hasData || bytes.Count(b, []byte{0}) < len(b)
-	return len(b), nil
+// isHeader reports whether block can begin a tar archive. An extended header is valid, although it needs more blocks.
+func isHeader(block []byte) bool {
+	_, err := tar.NewReader(bytes.NewReader(block)).Next()
+	return len(block) == blockBytes && !errors.Is(err, tar.ErrHeader)
 }
 
-// hasPaddingSize reports whether the trailer's size is consistent with tar padding: it is either small, or exactly
-// fills the last record for a common blocking factor.
-func (t *trailer) hasPaddingSize() bool {
+// isPadding reports whether the given number of zeros can be the padding of an archive that has size bytes with them. The
+// zeros must either be few, or exactly fill the last record for a common blocking factor.
+func isPadding(zeros, size int64) bool {
 	fillsRecord := func(blocks int64) bool {
 		record := blocks * blockBytes
-		return t.size < record && (t.begin+t.size)%record == 0
+		return zeros < record && size%record == 0
 	}
-	return t.size <= maxPadding || slices.ContainsFunc(blockingFactors, fillsRecord)
-}
-
-// warning returns a warning that the named archive may be missing rows, or "" if the bytes after its end marker are
-// ordinary padding.
-func (t *trailer) warning(name string) string {
-	ends := fmt.Sprintf("the tar archive ends at byte %d of %d", t.begin, t.begin+t.size)
-	switch {
-	case t.hasData:
-		return format.MissingRowsWarning(name, ends+", and the data after its end marker is not read",
-			"if archives were concatenated, unpack them with tar --ignore-zeros and pack them again; "+
-				"otherwise the file is corrupt, so copy it again")
-	case !t.hasPaddingSize():
-		evidence := fmt.Sprintf("%s and is followed by %d zero bytes, but tar padding is normally at most %d bytes",
-			ends, t.size, maxPadding)
-		return format.MissingRowsWarning(name, evidence, "the file is probably an incomplete download, so copy it again")
-	}
-	return ""
+	return zeros <= maxPadding || slices.ContainsFunc(blockingFactors, fillsRecord)
 }

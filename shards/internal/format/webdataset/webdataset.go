@@ -3,6 +3,7 @@ package webdataset
 import (
 	"archive/tar"
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -11,7 +12,6 @@ import (
 	"sync/atomic"
 	"unicode/utf8"
 
-	"github.com/shardfeed/shardfeed/internal/files/splitname"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 	"github.com/shardfeed/shardfeed/shards/internal/format/array"
 	"github.com/shardfeed/shardfeed/shards/internal/format/json"
@@ -56,25 +56,23 @@ func open(ctx context.Context, set *format.Set) ([]format.Part, error) {
 	if err != nil {
 		return nil, err
 	}
-	sharedSplits := new(splitname.Mixture)
 	return format.EachFile(func(_ context.Context, in *format.File, set *format.Set) ([]format.Part, error) {
-		t := &tarFile{File: in, columns: columns, mode: set.Mode}
-		if !splitname.HasAny(in.Below()) {
-			t.sharedSplits = sharedSplits
-		}
+		t := &tarFile{File: in, columns: columns, mode: set.Mode, choice: set.Choice}
 		t.allowsRefs.Store(set.Refs)
-		return []format.Part{{Name: in.Name, Rows: -1, File: in.File, Read: t.read}}, nil
+		return []format.Part{{Name: in.Name, Rows: -1, File: in.File, Read: t.read, SplitKeys: t.loadSplitKeys}}, nil
 	})(ctx, set)
 }
 
 // tarFile is one tar archive of a dataset, together with the state that is kept between reads.
 type tarFile struct {
 	*format.File
-	columns      *tarColumns
-	mode         format.Mode
-	sharedSplits *splitname.Mixture // detects mixed training and test samples across archives; nil if this archive's path names a split
-	allowsRefs   atomic.Bool        // whether large files may be referenced in place instead of copied
-	isUnsorted   atomic.Bool        // whether an earlier read found a sample whose files are not adjacent
+	columns    *tarColumns
+	mode       format.Mode
+	choice     format.Choice
+	splitKeys  atomic.Pointer[[]string] // splitDetector.splitKeys of the last complete read
+	hasLinks   atomic.Bool              // whether an earlier read found a link among the sample files
+	allowsRefs atomic.Bool              // whether large files may be referenced in place instead of copied
+	isUnsorted atomic.Bool              // whether an earlier read found a sample whose files are not adjacent
 }
 
 // tarReader groups the files of a tar archive into rows, during one pass over the archive.
@@ -89,26 +87,31 @@ type tarReader struct {
 	columnsByKey   map[string]uint64 // for each earlier sample key, a bitmask of that sample's columns
 	maxSampleFiles int               // the largest number of files in one sample so far
 	dottedKeys     dottedKeyDetector
-	splits         splitname.Mixture // detects mixed training and test samples within this archive
-
-	hasMixedSplits bool // whether checkSplit has warned
+	splits         *splitDetector
+	layout         layout
+	skipped        skippedMembers
+	segment        int  // the tarMember.segment of the previous file
+	isResolved     bool // whether links have the contents of their targets
 }
 
 func (t *tarFile) read(ctx context.Context, write func([]format.Column) error) error {
 	bad := format.ColumnErrors{}
 	rows := format.NewRows(t.Name, bad.WrapWrite(write))
 	r := &tarReader{tarFile: t, faults: bad, groupsByKey: t.isUnsorted.Load(), columnIndex: map[string]int{}, columnsByKey: map[string]uint64{}}
-	r.dottedKeys.counts = map[string]int{}
+	r.dottedKeys.counts, r.dottedKeys.hasPlainPartner = map[string]int{}, map[string]bool{}
 	rows.TrackColumnKeys()
 	r.sample = sampleBuilder{rows: rows, jsonDecoder: json.NewDecoder(ctx, t.mode, rows), tarColumns: t.columns, hasColumn: map[string]bool{}}
 	if t.allowsRefs.Load() {
 		r.sample.usesRefs = map[string]bool{}
 	}
-	each := forEachMember
-	if r.groupsByKey {
-		each = forEachMemberByKey
+	r.splits, r.isResolved = newSplitDetector(t.File.File, t.columns.splitKeys), r.groupsByKey || t.hasLinks.Load()
+	visit := func(m tarMember) error { return r.addMember(ctx, m) }
+	var err error
+	if r.isResolved {
+		err = forEachResolvedMember(ctx, t.File, r.groupsByKey, visit)
+	} else {
+		err = forEachMember(ctx, t.File, visit)
 	}
-	err := each(ctx, t.File, func(m tarMember) error { return r.addFile(ctx, m) })
 	if damaged, ok := errors.AsType[corruptTarError](err); ok {
 		return rows.Err(damaged.error)
 	} else if err != nil {
@@ -117,8 +120,66 @@ func (t *tarFile) read(ctx context.Context, write func([]format.Column) error) e
 	if err := r.finishSample(ctx); err != nil {
 		return err
 	}
+	if err := r.checkSamples(ctx); err != nil {
+		return err
+	}
+	t.splitKeys.Store(new(r.splits.splitKeys))
+	r.skipped.warn(ctx, t.Name)
 	r.warnAboutGrouping(ctx)
 	return rows.Flush()
+}
+
+// loadSplitKeys implements format.Part.SplitKeys.
+func (t *tarFile) loadSplitKeys() []string {
+	if keys := t.splitKeys.Load(); keys != nil {
+		return *keys
+	}
+	return nil
+}
+
+// addMember passes m to addFile if it belongs to a sample. It returns format.ErrAgain if m is a link that can be followed
+// only by reading the archive again.
+func (r *tarReader) addMember(ctx context.Context, m tarMember) error {
+	switch {
+	case m.key != "" && m.isLink() && !r.isResolved:
+		r.hasLinks.Store(true)
+		return format.ErrAgain
+	case m.key == "" || m.isLink():
+		r.skipped.add(m)
+		return nil
+	case r.choice.EveryFile: // no doubt can stop the read
+		return r.addFile(ctx, m)
+	}
+	if m.key != r.key {
+		if err := r.check(r.splits.add(m.key)); err != nil {
+			return err
+		}
+	}
+	return r.addFile(ctx, r.layout.add(m))
+}
+
+// check returns the error for a doubt about the archive's members. It returns nil if d is nil, or if the user has
+// settled it.
+func (r *tarReader) check(d *format.Doubt) error {
+	if d == nil {
+		return nil
+	}
+	d.Cause, d.InArchive = r.Name+": "+d.Cause, true
+	return r.choice.Check(*d)
+}
+
+// checkSamples raises the doubts that need the whole archive. They come after any doubt about held-out data, because
+// their errors suggest reading every file.
+func (r *tarReader) checkSamples(ctx context.Context) error {
+	err := cmp.Or(r.check(r.skipped.doubt()), r.check(r.dottedKeys.doubt(r.columns.primaryColumn)), r.check(r.layout.findSeparatedSamples()))
+	if err != nil {
+		return err
+	}
+	copied, err := r.layout.findCopy(ctx, r.File)
+	if err != nil {
+		return r.Err(explainTruncation(err))
+	}
+	return r.check(copied)
 }
 
 // addFile adds m to the current sample. If m has a different key, it first finishes that sample and starts a new one.
@@ -131,13 +192,14 @@ func (r *tarReader) addFile(ctx context.Context, m tarMember) error {
 		}
 		s.usesRefs = nil
 	}
-	if m.key != r.key {
+	restartsKey := m.segment != r.segment && s.hasColumn[m.column] // concatenated archives may use the same keys
+	r.segment = m.segment
+	if m.key != r.key || restartsKey {
 		if err := r.finishSample(ctx); err != nil {
 			return err
 		}
 		clear(s.hasColumn)
 		r.key = m.key
-		r.checkSplit(ctx)
 		r.isBad = false
 		s.pending = nil
 		if !utf8.ValidString(m.name) {
@@ -173,19 +235,6 @@ func (r *tarReader) addFile(ctx context.Context, m tarMember) error {
 		return s.rows.Skip(ctx, r.mode, err)
 	}
 	return nil
-}
-
-// checkSplit warns once if the sample keys seen so far suggest that training and held-out data are being read
-// together.
-func (r *tarReader) checkSplit(ctx context.Context) {
-	training, heldOut, found := r.splits.Add(r.key)
-	if !found && r.sharedSplits != nil {
-		training, heldOut, found = r.sharedSplits.Add(r.key)
-	}
-	if found && !r.hasMixedSplits {
-		r.hasMixedSplits = true
-		format.WarnMixedSplits(ctx, r.Name, training, heldOut)
-	}
 }
 
 const (
