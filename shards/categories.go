@@ -14,6 +14,7 @@ import (
 	"github.com/shardfeed/shardfeed/internal/remote/redact"
 	"github.com/shardfeed/shardfeed/shards/internal/cache"
 	"github.com/shardfeed/shardfeed/shards/internal/discover"
+	"github.com/shardfeed/shardfeed/shards/internal/format"
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
@@ -25,12 +26,13 @@ func inheritTrainingCategories(categories map[string][]string, path string, opts
 	}
 	paths, train, isCertain := trainingSplit(path, opts)
 	train.Columns = slices.Sorted(maps.Keys(categories))
+	wholeWordPaths, _ := replaceWholeKeywords(path)
 	warn := func(err error) {
 		opts.Warn(fmt.Sprintf("%s: category codes may differ between splits: %v; "+
 			"specify the category names explicitly (see docs/formats/columns.md)", redact.Path(path), err))
 	}
 	for _, other := range paths {
-		found, err := findFiles(other, &train)
+		found, err := findDespiteDoubts(other, &train)
 		defer source.Release(train.Context)
 		if fault.IsStorageFailure(err) {
 			warn(err)
@@ -38,21 +40,68 @@ func inheritTrainingCategories(categories map[string][]string, path string, opts
 		} else if err != nil {
 			continue
 		}
-		rows, err := openRetyped(other, found, train, opts.retypeOptions())
+		inherited, err := readCategories(other, found, train, opts)
 		if err != nil {
 			warn(err)
 			return
 		}
-		for column, names := range cache.Categories(rows) {
+		wasFoundBefore := opts.Split != discover.EveryFile && (other == path || slices.Contains(wholeWordPaths, other))
+		if !wasFoundBefore {
+			noteChangedCodes(path, inherited, train, opts)
+		}
+		for column, names := range inherited {
 			if len(categories[column]) == 0 {
 				categories[column] = names
 			}
 		}
-		_ = rows.Close() // nothing was read
 		return
 	}
 	if isCertain {
 		warn(errNoTrainingSplit)
+	}
+}
+
+// findDespiteDoubts is like findFiles, but accepts the files despite any doubt about their choice. A user who has trained
+// on them has chosen exactly those files, and needs their codes.
+func findDespiteDoubts(path string, opts *Options) (*discover.Found, error) {
+	found, err := findFiles(path, opts)
+	if !errors.Is(err, format.ErrDoubt) {
+		return found, err
+	}
+	lenient := opts.discoverOptions()
+	lenient.Verifying = true
+	if found, err = discover.Find(opts.Context, path, lenient); err == nil {
+		found.Choice.EveryFile = true
+	}
+	return found, err
+}
+
+// readCategories returns the category names of the files that were found at path. They are opened with the options
+// open, and have the categorical columns of opts.
+func readCategories(path string, found *discover.Found, open, opts Options) (map[string][]string, error) {
+	rows, err := openRetyped(path, found, open, opts.retypeOptions())
+	if err != nil {
+		return nil, err
+	}
+	defer rows.Close()
+	return cache.Categories(rows), nil
+}
+
+// noteChangedCodes records a correction if the dataset at path, which v0.12.0 coded on its own, gets other codes from
+// inherited. It opens the dataset with the options open.
+func noteChangedCodes(path string, inherited map[string][]string, open, opts Options) {
+	found, err := findDespiteDoubts(path, &open)
+	defer source.Release(open.Context)
+	if err != nil {
+		return // opening the dataset itself reports the error
+	}
+	own, _ := readCategories(path, found, open, opts) // likewise
+	for column, names := range own {
+		training := inherited[column]
+		if n := min(len(names), len(training)); !slices.Equal(names[:n], training[:n]) {
+			format.NoteCorrection(opts.Context, "the categories now have the codes of the training split")
+			return
+		}
 	}
 }
 
@@ -73,8 +122,8 @@ func trainingSplit(path string, opts Options) (paths []string, train Options, is
 	train.Nulls = true
 	train.Checksums = false
 	switch opts.Split {
-	case "train", discover.EveryFile:
-	case "":
+	case "train":
+	case "", discover.EveryFile:
 		paths, isCertain = trainingPaths(path)
 		train.Snapshot = nil
 	default:
@@ -88,6 +137,7 @@ var (
 	errNoTrainingSplit = errors.New("the dataset has no training split")
 	heldOutPattern     = lazy.Regexp(`(?i)(?:^|[^a-z])(` + strings.Join(heldOutWords(), "|") + `)(?:$|[^a-z])`)
 	partNumberPattern  = lazy.Regexp(`-\d+-of-\d+[^./]*`)
+	partRangePattern   = lazy.Regexp(`-\d*(\*|\{[^}/]*\}|\[[^]/]*\])-of-\d+[^./]*`)
 )
 
 // heldOutWords returns the keywords that identify non-training splits in file names, such as "test".
@@ -100,20 +150,39 @@ func heldOutWords() []string {
 // last two elements of path. isCertain reports whether the keyword was an entire path element, ignoring its
 // extension.
 func trainingPaths(path string) (paths []string, isCertain bool) {
-	names := strings.Split(strings.TrimSuffix(filepath.ToSlash(path), "/"), "/")
-	first := max(0, len(names)-2)
-	if strings.HasPrefix(path, "hf://") { // never treat a host, bucket or repository name as a split
-		first = max(first, 5)
-	} else if source.IsRemote(path) {
-		first = max(first, 3)
+	paths, isCertain = replaceWholeKeywords(path)
+	add := func(other string) {
+		if !slices.Contains(paths, other) {
+			paths = append(paths, other)
+		}
 	}
+	// A keyword inside a word, as in testset.csv, counts only if the training sibling exists.
+	names, first := splitElements(path)
+	for i := len(names) - 1; i >= first && !splitname.Has(names[i], "train"); i-- {
+		if heldOutPattern().MatchString(names[i]) {
+			continue
+		}
+		for _, name := range slices.Backward(splitname.TrainingNames(names[i])) { // the likeliest stays in names
+			names[i] = name
+			add(joinElements(names))
+		}
+	}
+	for _, other := range paths { // the training split may have another number of shards
+		add(partRangePattern().ReplaceAllString(other, "-*"))
+	}
+	return paths, isCertain
+}
+
+// replaceWholeKeywords is like trainingPaths, but replaces only the keywords that are whole words, in every usual case.
+func replaceWholeKeywords(path string) (paths []string, isCertain bool) {
+	names, first := splitElements(path)
 	for _, word := range []string{"train", "training", "Train", "TRAIN"} {
 		other := slices.Clone(names)
 		for i := len(names) - 1; i >= first; i-- {
 			name := names[i]
 			if at := heldOutPattern().FindStringSubmatchIndex(name); at != nil {
 				other[i] = name[:at[2]] + word + name[at[3]:]
-				paths = append(paths, partNumberPattern().ReplaceAllString(strings.Join(other, "/"), "-*"))
+				paths = append(paths, joinElements(other))
 				isCertain = isCertain || at[2] == 0 && (at[3] == len(name) || name[at[3]] == '.')
 			} else if strings.Contains(strings.ToLower(name), "train") {
 				break
@@ -121,4 +190,21 @@ func trainingPaths(path string) (paths []string, isCertain bool) {
 		}
 	}
 	return paths, isCertain
+}
+
+// splitElements returns the elements of path, and the index of the first one that may name a split.
+func splitElements(path string) (names []string, first int) {
+	names = strings.Split(strings.TrimSuffix(filepath.ToSlash(path), "/"), "/")
+	first = max(0, len(names)-2)
+	if strings.HasPrefix(path, "hf://") { // never treat a host, bucket or repository name as a split
+		first = max(first, 5)
+	} else if source.IsRemote(path) {
+		first = max(first, 3)
+	}
+	return names, first
+}
+
+// joinElements joins the elements of a path, and replaces the number of a single shard with a wildcard.
+func joinElements(names []string) string {
+	return partNumberPattern().ReplaceAllString(strings.Join(names, "/"), "-*")
 }

@@ -18,8 +18,8 @@ func (s *search) warnIfArchiveClassesDiffer(ctx context.Context, d *Found, split
 	training := splits[splits.resolveName("train")]
 	if len(splits) == 1 { // the path already selects one split, so look for the training split next to it
 		training = nil
-		for _, keyword := range []string{"train", "training"} {
-			if sibling := s.siblingPath(keyword); sibling != "" && training == nil {
+		for _, sibling := range s.trainingPaths() {
+			if training == nil {
 				training, _ = source.List(ctx, strings.TrimSuffix(sibling, "/")) // the sibling may not exist
 			}
 		}
@@ -34,7 +34,7 @@ func (s *search) warnIfArchiveClassesDiffer(ctx context.Context, d *Found, split
 	}
 	trainingClasses, err := archiveClasses(ctx, d.Format, training)
 	if err != nil {
-		format.Warn(ctx, fmt.Sprintf(trainListingWarning, s.path, err))
+		format.Warn(ctx, fmt.Sprintf("%s: class indices may not match the training split, which cannot be listed: %v", s.path, err))
 		return
 	}
 	// Compare only the labels that both splits use. As with image folders, extra classes may follow the training

@@ -1,25 +1,20 @@
 package discover
 
 import (
+	"cmp"
 	"context"
-	"errors"
 	"fmt"
-	"io/fs"
 	"maps"
 	"path"
 	"path/filepath"
 	"slices"
 	"strings"
-	"sync"
 
 	"golang.org/x/text/unicode/norm"
 
-	"github.com/shardfeed/shardfeed/internal/base/lazy"
-	"github.com/shardfeed/shardfeed/internal/files/slashpath"
 	"github.com/shardfeed/shardfeed/internal/files/splitname"
 	"github.com/shardfeed/shardfeed/shards/internal/discover/filelist"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
-	"github.com/shardfeed/shardfeed/shards/internal/format/array"
 	"github.com/shardfeed/shardfeed/shards/internal/format/folder"
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
@@ -31,118 +26,196 @@ func (s *search) assignClasses(ctx context.Context, d *Found, splits splitFiles,
 	if folder.HasMetadata(d.Files) {
 		return
 	}
-	if !s.isDir && (s.Split == "" || s.Split == allSplits) { // all files matched by a pattern form one split
+	if s.isOneSplit() {
 		splits = splitFiles{"train": d.Files}
-		if root := d.Files[0].Root; !slices.ContainsFunc(d.Files, func(f source.File) bool { return f.Root != root }) &&
-			len(splitsInName(filepath.Base(root))) > 0 {
-			s = newSearch(root, d.Files) // treat data/val* as data/val
+	}
+	found := s.findClasses(ctx, d, splits, dir)
+	classes := s.orderClasses(ctx, found.selected, found.train, found.nonTrain)
+	if s.Split == EveryFile {
+		// Options.Split "*" ignores the splits below the path, so its outermost directories are usually the classes. The
+		// reader finds those by itself.
+		outermost := slices.Sorted(maps.Keys(outermostDirs(d.Format.RowFiles(d.Files))))
+		if len(classes) == 0 || slices.Equal(classes, outermost) {
+			return
+		}
+		if !found.haveSameLabels(classes, outermost) {
+			format.NoteCorrection(ctx, `the split "*" now has the same classes and labels as the other ways to open these files`)
+		}
+	} else if found.hasNewSibling && !found.haveSameLabels(classes, slices.Sorted(maps.Keys(found.selected))) {
+		format.NoteCorrection(ctx, "the classes now have the labels of the training split")
+	}
+	d.Files, d.Classes = found.files, classes
+}
+
+// orderClasses returns the class names in label order, with one spelling of each. selected is the set of classes in the
+// files being read, and train and nonTrain are those of the training split and of the others.
+func (s *search) orderClasses(ctx context.Context, selected, train, nonTrain map[string]bool) []string {
+	found := classSets{selected: selected, train: train, nonTrain: nonTrain}
+	for _, names := range []map[string]bool{selected, train, nonTrain} {
+		delete(names, "")
+	}
+	classes := found.order(found.spellings())
+	if !found.haveSameLabels(classes, found.order(nil)) {
+		format.NoteCorrection(ctx, "a class whose name occurs in two Unicode forms now has one label")
+	}
+	s.warnAboutClassOrder(ctx, found, classes)
+	return classes
+}
+
+// isOneSplit reports whether the selected files form one split, regardless of the keywords in their names.
+func (s *search) isOneSplit() bool {
+	return s.Split == EveryFile || !s.isDir && (s.Split == "" || s.Split == allSplits)
+}
+
+// outermostDirs returns the set of class names that folder.ClassesFromPaths finds for samples.
+func outermostDirs(samples []source.File) map[string]bool {
+	names, last := map[string]bool{}, ""
+	for _, name := range folder.ClassesFromPaths(samples) {
+		if name != last && name != "" {
+			names[name], last = true, name
+		}
+	}
+	return names
+}
+
+// classSets contains the class names of a dataset, as its directories spell them.
+type classSets struct {
+	files           []source.File // the selected files, each with the parent of its class directory as its Root
+	selected        map[string]bool
+	train, nonTrain map[string]bool
+	// hasNewSibling indicates that v0.12.0 overlooked the training split, because it is named like trainset or has a broken link.
+	hasNewSibling bool
+}
+
+// findClasses returns the classes of d.Files and of the dataset's other splits, which may lie next to its path.
+func (s *search) findClasses(ctx context.Context, d *Found, splits splitFiles, dir string) classSets {
+	found := classSets{files: d.Files, selected: map[string]bool{}, train: map[string]bool{}, nonTrain: map[string]bool{}}
+	own := s
+	if root := d.Files[0].Root; !s.isDir && s.isOneSplit() && !slices.ContainsFunc(d.Files, func(f source.File) bool { return f.Root != root }) {
+		if name := filepath.Base(root); len(splitsInName(name)) > 0 || isCompoundHeldOut(name) {
+			own = newSearch(root, d.Files) // treat data/val* as data/val
+			if s.Split == EveryFile {
+				own.Split = EveryFile
+			}
 		}
 	}
 	samples := splitFiles{}
 	for split, files := range splits {
 		samples[split] = d.Format.RowFiles(files)
 	}
-	samples, representativeOf := s.pickRepresentatives(samples)
-	train, nonTrain := map[string]bool{}, map[string]bool{}
-	add := func(split string, files []source.File, classes map[string]class) {
-		into := nonTrain
-		if keywords[strings.ToLower(split)] == "train" {
-			into = train
+	samples, representativeOf := own.pickRepresentatives(samples)
+	add := func(isTraining bool, files []source.File, classes map[string]class) {
+		into := found.nonTrain
+		if isTraining {
+			into = found.train
 		}
 		for _, f := range files {
 			into[classes[f.Name].name] = true
 		}
 	}
-	var siblings splitFiles
-	if len(splits) == 1 && s.siblingPath("train") != "" && slices.ContainsFunc(folder.ClassesFromPaths(d.Files), func(name string) bool { return name != "" }) {
-		siblings = s.listSiblingSplits(ctx, d.Format)
-	}
-	for _, split := range siblings.names() {
-		sibling := newSearch(s.siblingPath(split), siblings[split])
-		representatives, _ := sibling.pickRepresentatives(splitFiles{"train": sibling.files})
-		add(split, representatives["train"], sibling.classesByFile(representatives, "", maps.Clone(train)))
-	}
-	classes := s.classesByFile(samples, dir, maps.Clone(train))
-	for split, files := range samples {
-		if len(siblings) > 0 {
-			split = "" // this split is called "train" only by default
+	var siblings []siblingSplit
+	if len(splits) == 1 && own.trainingPaths() != nil && len(outermostDirs(d.Files)) > 0 {
+		var failure error
+		if siblings, failure = own.listSiblingSplits(ctx, d.Format); failure != nil {
+			s.doubtLabelsWithoutTraining(ctx, d, failure)
 		}
-		add(split, files, classes)
+		found.hasNewSibling = len(siblings) > 0 && (!own.isNamedLikeSplit() || siblings[0].hasBrokenLinks)
 	}
-	selected, shared := map[string]bool{}, true
+	for _, split := range siblings {
+		sibling := newSearch(split.path, split.samples)
+		representatives, _ := sibling.pickRepresentatives(splitFiles{"train": sibling.files})
+		add(split.isTraining, representatives["train"], sibling.classesByFile(representatives, "", maps.Clone(found.train)))
+	}
+	classes := own.classesByFile(samples, dir, maps.Clone(found.train))
+	for split, files := range samples { // with siblings, this split is called "train" only by default
+		add(len(siblings) == 0 && keywords[strings.ToLower(split)] == "train", files, classes)
+	}
+	shared := true
 	var last string
 	var c class
 	var ok bool
 	for i := range d.Files {
 		if name := representativeOf(d.Files[i].Name); name != last {
 			c, ok = classes[name]
-			last, selected[c.name] = name, true
+			last, found.selected[c.name] = name, true
 		}
 		if ok && d.Files[i].Root != c.root {
 			if shared {
-				d.Files, shared = slices.Clone(d.Files), false
+				found.files, shared = slices.Clone(d.Files), false
 			}
-			d.Files[i].Root = c.root
+			found.files[i].Root = c.root
 		}
 	}
-	d.Classes = []string{}
-	delete(selected, "")
-	if len(selected) > 0 {
-		d.Classes = s.orderClasses(ctx, selected, train, nonTrain)
-	}
+	return found
 }
 
-// warnNestedMasks warns if directory names suggest that images and their segmentation masks are both read as samples.
-// It checks every directory level except the class directories.
-func (s *search) warnNestedMasks(ctx context.Context, d *Found) {
-	if folder.HasMetadata(d.Files) {
-		return
-	}
-	for _, names := range s.dirNamesByDepth(d.Files, format.IsMediaFile) {
-		if !slices.Contains(d.Classes, names[0]) { // package folder checks the class directories
-			folder.WarnIfMaskDirs(ctx, names, "together")
-		}
-	}
-}
-
-// warnArrayMasks warns if directory names suggest that NumPy files of images and of their masks are concatenated.
-func (s *search) warnArrayMasks(ctx context.Context, files []source.File) {
-	isArray := func(name string) bool { return array.NPY.HasSuffix(name) || array.NPZ.HasSuffix(name) }
-	if len(files) == 0 || !isArray(files[0].Name) {
-		return
-	}
-	for _, names := range s.dirNamesByDepth(files, isArray) {
-		if images, masks, found := folder.FindMaskDirs(names); found {
-			format.Warn(ctx, fmt.Sprintf("%s: the arrays in the directories %q and %q are read as separate rows; "+
-				"to pair images with masks, save them in one directory with names such as image_0.npy and mask_0.npy",
-				s.path, images, masks))
-			return
-		}
-	}
-}
-
-// dirNamesByDepth returns the sorted directory names at each level below the dataset path. It considers only the
-// files whose names satisfy include.
-func (s *search) dirNamesByDepth(files []source.File, include func(name string) bool) (levels [][]string) {
-	namesByDepth := map[int]map[string]bool{}
-	lastDir := ""
-	for _, f := range files {
-		dir, _ := filepath.Split(f.Name)
-		if dir == lastDir || !include(f.Name) {
-			continue
-		}
-		lastDir = dir
-		for depth, name := range strings.Split(path.Dir(s.relPath(f)), "/") {
-			if namesByDepth[depth] == nil {
-				namesByDepth[depth] = map[string]bool{}
+// spellings maps the composed form of each class name to the spelling that stands for it. A copy from a Mac may have
+// decomposed some of the names. The spelling of the training split wins, so that its order does not depend on the other
+// splits. Between two spellings of equal rank, the composed one wins.
+func (c classSets) spellings() map[string]string {
+	spellings := map[string]string{}
+	for _, names := range []map[string]bool{c.nonTrain, c.train} {
+		for _, name := range slices.Sorted(maps.Keys(names)) {
+			if composed := norm.NFC.String(name); name == composed || !names[composed] {
+				spellings[composed] = name
 			}
-			namesByDepth[depth][name] = true
 		}
 	}
-	for depth := range len(namesByDepth) {
-		levels = append(levels, slices.Sorted(maps.Keys(namesByDepth[depth])))
+	return spellings
+}
+
+// order returns the class names in label order: first the sorted training classes, then the sorted classes that occur
+// only in other splits. It replaces each name by its entry in spellings, if there is one. The result is empty, but not
+// nil, if the selected files have no class.
+func (c classSets) order(spellings map[string]string) []string {
+	if len(c.selected) == 0 {
+		return []string{}
 	}
-	return levels
+	respell := func(names map[string]bool) map[string]bool {
+		respelled := map[string]bool{}
+		for name := range names {
+			respelled[cmp.Or(spellings[norm.NFC.String(name)], name)] = true
+		}
+		return respelled
+	}
+	selected, train, nonTrain := respell(c.selected), respell(c.train), respell(c.nonTrain)
+	maps.DeleteFunc(nonTrain, func(name string, _ bool) bool { return train[name] })
+	names := slices.Concat(slices.Sorted(maps.Keys(train)), slices.Sorted(maps.Keys(nonTrain)))
+	for len(train) > 0 && len(names) > len(train) && !selected[names[len(names)-1]] {
+		names = names[:len(names)-1]
+	}
+	return names
+}
+
+// haveSameLabels reports whether two lists of classes give each selected class the same label.
+func (c classSets) haveSameLabels(a, b []string) bool {
+	if slices.Equal(a, b) {
+		return true
+	}
+	labelInA, labelInB := folder.Labeler(a), folder.Labeler(b)
+	for name := range c.selected {
+		if labelInA(name) != labelInB(name) {
+			return false
+		}
+	}
+	return true
+}
+
+// warnAboutClassOrder warns if classes, the result of found.order, is in an order that users may not expect.
+func (s *search) warnAboutClassOrder(ctx context.Context, found classSets, classes []string) {
+	numTraining := slices.IndexFunc(classes, func(name string) bool { return !found.train[name] })
+	if numTraining < 0 {
+		numTraining = len(classes)
+	}
+	extra := slices.DeleteFunc(slices.Clone(classes[numTraining:]), func(name string) bool { return !found.selected[name] })
+	if numTraining > 0 && len(extra) > 0 {
+		format.Warn(ctx, fmt.Sprintf("%s: the training split is missing %d of these classes, such as %q; "+
+			"they are numbered after the training classes", s.path, len(extra), extra[:min(5, len(extra))]))
+	}
+	if a, b := findMisorderedPair(classes[:numTraining]); a != "" && strings.Trim(a, digits) == "" {
+		format.Warn(ctx, fmt.Sprintf("%s: classes are numbered in alphabetical order, so %s comes before %s; "+
+			"for numeric order, pad the names with zeros", s.path, a, b))
+	}
 }
 
 // pickRepresentatives returns one sample file per directory, which is enough to find the classes because all files in
@@ -177,33 +250,6 @@ func (s *search) pickRepresentatives(samples splitFiles) (representatives splitF
 	return representatives, format.MemoizeByDir(func(dir string) string { return names[dir] })
 }
 
-// orderClasses returns the class names in label order: first the sorted training classes, then the sorted classes
-// that occur only in other splits. selected is the set of classes in the files being read. It modifies train and
-// nonTrain.
-func (s *search) orderClasses(ctx context.Context, selected, train, nonTrain map[string]bool) []string {
-	delete(train, "")
-	maps.DeleteFunc(nonTrain, func(name string, _ bool) bool { return name == "" || train[name] })
-	names := slices.Concat(slices.Sorted(maps.Keys(train)), slices.Sorted(maps.Keys(nonTrain)))
-	for len(train) > 0 && len(names) > len(train) && !selected[names[len(names)-1]] {
-		names = names[:len(names)-1]
-	}
-	if len(train) > 0 && len(names) > len(train) {
-		// folder.DoubtfulClasses explains a class that the training split has in another Unicode form.
-		extra := slices.DeleteFunc(slices.Clone(names[len(train):]), func(name string) bool {
-			return !selected[name] || train[norm.NFC.String(name)] || train[norm.NFD.String(name)]
-		})
-		if len(extra) > 0 {
-			format.Warn(ctx, fmt.Sprintf("%s: the training split is missing %d of these classes, such as %q; "+
-				"they are numbered after the training classes", s.path, len(extra), extra[:min(5, len(extra))]))
-		}
-	}
-	if a, b := findMisorderedPair(names[:len(train)]); a != "" && strings.Trim(a, digits) == "" {
-		format.Warn(ctx, fmt.Sprintf("%s: classes are numbered in alphabetical order, so %s comes before %s; "+
-			"for numeric order, pad the names with zeros", s.path, a, b))
-	}
-	return names
-}
-
 // class holds a sample's class name and the parent (root) of its class directory.
 type class struct{ name, root string }
 
@@ -212,7 +258,7 @@ type class struct{ name, root string }
 // classes to known.
 func (s *search) classesByFile(samples splitFiles, dir string, known map[string]bool) map[string]class {
 	classes := map[string]class{}
-	if !s.isDir && (s.Split == "" || s.Split == allSplits) {
+	if !s.isDir && s.isOneSplit() {
 		all := samples.concat(samples.names())
 		for i, name := range folder.ClassesFromPaths(all) {
 			classes[all[i].Name] = class{name, all[i].Root}
@@ -224,7 +270,13 @@ func (s *search) classesByFile(samples splitFiles, dir string, known map[string]
 		for _, f := range samples[split] {
 			relPaths = append(relPaths, strings.TrimPrefix(s.relPath(f), dir))
 		}
-		for i, rest := range trimToClassDirs(relPaths, split, len(samples) > 1, known) {
+		var trimmed []string
+		if s.Split == EveryFile {
+			trimmed = trimCommonDirs(relPaths, known)
+		} else {
+			trimmed = trimToClassDirs(relPaths, split, len(samples) > 1, known)
+		}
+		for i, rest := range trimmed {
 			f := samples[split][i]
 			c := class{root: strings.TrimSuffix(f.Name[:len(f.Name)-len(rest)], "/")}
 			if name, _, ok := strings.Cut(rest, "/"); ok {
@@ -293,73 +345,4 @@ func trimCommonDirs(relPaths []string, known map[string]bool) []string {
 		}
 	}
 	return trimmed
-}
-
-var letters = lazy.Regexp(`\pL+`)
-
-// siblingPath returns the likely path of another split, by substituting keyword for the split keyword in the last
-// directory name. For example, "train" turns data/val2017 into data/train2017. It returns "" if there is no keyword
-// to replace, or if s is already the training split, whose class indices do not depend on other splits.
-func (s *search) siblingPath(keyword string) string {
-	dir := strings.TrimSuffix(strings.TrimSuffix(s.path, s.pattern), "/")
-	if abs, err := slashpath.Abs(dir); err == nil && !source.IsRemote(dir) {
-		dir = abs
-	}
-	parent, name := path.Split(dir)
-	isBucket := source.IsRemote(dir) && strings.Count(parent, "/") < 3
-	isRepository := strings.HasPrefix(dir, "hf://") && strings.Count(parent, "/") < 5
-	if strings.HasPrefix(dir, "http") || isBucket || isRepository {
-		return "" // do not look in other buckets or repositories
-	}
-	if splits := splitsInName(name); len(splits) != 1 || splits[0] == "train" {
-		return ""
-	}
-	other := letters().ReplaceAllStringFunc(name, func(word string) string {
-		switch lower := strings.ToLower(word); {
-		case keywords[lower] == "":
-			return word
-		case word == lower:
-			return keyword
-		case word == strings.ToUpper(word):
-			return strings.ToUpper(keyword)
-		}
-		return strings.ToUpper(keyword[:1]) + keyword[1:]
-	})
-	if other == name {
-		return ""
-	}
-	return parent + other + "/" + s.pattern
-}
-
-const trainListingWarning = "%s: class indices may not match the training split, which cannot be listed: %v"
-
-// listSiblingSplits lists the split directories next to the dataset path, such as data/train next to data/val. It
-// returns their sample files, keyed by split keyword.
-func (s *search) listSiblingSplits(ctx context.Context, f *format.Format) splitFiles {
-	var mu sync.Mutex
-	var group sync.WaitGroup
-	var failed error
-	found := splitFiles{}
-	for keyword := range keywords {
-		name := s.siblingPath(keyword)
-		if name == "" {
-			continue
-		}
-		group.Go(func() {
-			files, err := source.List(ctx, name)
-			mu.Lock()
-			defer mu.Unlock()
-			files = slices.DeleteFunc(f.RowFiles(files), func(f source.File) bool { return !format.IsMediaFile(f.Name) })
-			if len(files) > 0 {
-				found[keyword] = files
-			} else if keyword == "train" && !errors.Is(err, fs.ErrNotExist) {
-				failed = err
-			}
-		})
-	}
-	group.Wait()
-	if failed != nil && found["training"] == nil {
-		format.Warn(ctx, fmt.Sprintf(trainListingWarning, s.path, failed))
-	}
-	return found
 }

@@ -272,19 +272,19 @@ func (s *search) findInConfig(ctx context.Context, c config, seen map[string]boo
 		d.Required = slices.Sorted(slices.Values(s.Columns))
 	}
 	d.LegacyRowHints = s.legacyRowHints(f, allSelected)
+	if f.Folder {
+		s.assignClasses(ctx, &d, splits, c.Dir)
+	}
 	if s.Split == EveryFile {
 		return &d, nil
 	}
+	s.doubtMasks(&d)
+	s.doubtOmittedFiles(&d, f, chosen)
 	if f.Folder {
-		s.assignClasses(ctx, &d, splits, c.Dir)
 		for _, warning := range folder.DoubtfulClasses(s.path, d.Classes, d.Files) {
 			s.warnAndRecord(ctx, warning)
 		}
-		s.warnNestedMasks(ctx, &d)
 		warnRawTextFile(ctx, d.Files[0])
-	}
-	if !f.Folder {
-		s.warnArrayMasks(ctx, d.Files)
 	}
 	if f.ArchiveClasses != nil {
 		s.warnIfArchiveClassesDiffer(ctx, &d, splits)

@@ -37,6 +37,9 @@ func displayExt(name string) string {
 // reportUnread warns about files that look like data but are not read, and passes each to Options.Unread. Files that
 // belong to another split or config are not reported.
 func (s *search) reportUnread(ctx context.Context, found []*Found) {
+	if len(found) > 0 && !s.Verifying && slices.ContainsFunc(s.doubts, func(d format.Doubt) bool { return found[0].Choice.Check(d) != nil }) {
+		return // the search ends in an error
+	}
 	var names []string
 	var files []source.File
 	counts := map[string]int{}
@@ -70,12 +73,8 @@ func (s *search) reportUnread(ctx context.Context, found []*Found) {
 			advice = cmp.Or(folder.AdviceForUnread(files, found[0].Files), advice)
 		}
 		message := fmt.Sprintf("%s: some files are not read (%s), such as %s; %s", s.path, strings.Join(endings, ", "), names[0], advice)
-		if len(found) == 1 && mayBeMetadataOnly(found[0], files) {
-			message += fmt.Sprintf("; the rows come from %s, which may contain only metadata",
-				format.SummarizeNames(found[0].Files[0].Name, len(found[0].Files)))
-			if slices.ContainsFunc(names, array.NPY.HasSuffix) {
-				message += "; if the .npy files contain raw tokens, set Options.TokenType"
-			}
+		if slices.ContainsFunc(names, array.NPY.HasSuffix) && len(found) == 1 && found[0].Format != nil && !found[0].Format.Folder {
+			message += "; if the .npy files contain raw tokens, set Options.TokenType"
 		}
 		local := source.Filter(files, func(f *source.File) bool { return !source.IsRemote(f.Name) })
 		pointer := source.CheckForPointers(ctx, local)
@@ -92,19 +91,3 @@ func (s *search) reportUnread(ctx context.Context, found []*Found) {
 		s.Unread(name)
 	}
 }
-
-// mayBeMetadataOnly reports whether the files in d may be just the metadata of an unsupported format. That is assumed
-// if they are text files and the unread binary files are more than twice their size.
-func mayBeMetadataOnly(d *Found, unread []source.File) bool {
-	size := func(files []source.File) (bytes int64) {
-		for _, f := range files {
-			bytes += f.Size
-		}
-		return bytes
-	}
-	isText := func(name string) bool { return slices.Contains(textExts, format.Ext(name)) }
-	binary := format.FilterByName(unread, func(name string) bool { return !isText(name) })
-	return len(d.Files) > 0 && isText(d.Files[0].Name) && size(binary) > 2*size(d.Files)
-}
-
-var textExts = strings.Fields(".json .jsonl .csv .tsv .txt")

@@ -19,6 +19,7 @@ type Doubt struct {
 	Advice       string
 	MayBeHeldOut bool // whether the selected files may mix training data with validation or test data
 	InArchive    bool // whether the files are members of an archive, so that naming the archive settles nothing
+	AreOmitted   bool // whether Files are left out, so that reading exactly the selected files does without them
 }
 
 // A Choice records how definitely the user has selected a dataset's files. The zero value settles no doubt.
@@ -55,6 +56,8 @@ func (c Choice) adviseExactFiles(d Doubt) string {
 	condition := "; to read exactly these files anyway, "
 	if d.MayBeHeldOut {
 		condition = "; if these are not held-out data, "
+	} else if d.AreOmitted {
+		condition = "; to read only the other files, "
 	}
 	if c.HasLog {
 		return condition + "list them in braces"

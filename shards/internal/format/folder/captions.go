@@ -6,22 +6,30 @@ import (
 	"fmt"
 	"io"
 	"path"
+	"slices"
+	"strings"
 	"unicode/utf8"
 
 	"golang.org/x/text/encoding/charmap"
+	"golang.org/x/text/unicode/norm"
 
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
 // findCaptions searches allFiles for the caption file of each sample, and returns the captions by sample name. The
-// caption of a.jpg is a.jpg.txt or a.txt. It returns nil if fewer than half of the samples have a caption.
+// caption of a.jpg is a.jpg.txt or a.txt, in any Unicode form. It returns nil if fewer than half of the samples have
+// a caption.
 func findCaptions(allFiles, samples []source.File) map[string]*source.File {
 	byStem, captions := map[string]*source.File{}, map[string]*source.File{}
 	isCaption := format.MemoizeByExt(format.IsCaption)
 	for i := range allFiles {
 		if f := &allFiles[i]; isCaption(f.Name) {
-			byStem[format.TrimExt(f.Name)] = &allFiles[i]
+			stem := format.TrimExt(f.Name)
+			byStem[stem] = f
+			if composed := norm.NFC.String(stem); composed != stem && byStem[composed] == nil {
+				byStem[composed] = f
+			}
 		}
 	}
 	if len(byStem) == 0 {
@@ -29,7 +37,11 @@ func findCaptions(allFiles, samples []source.File) map[string]*source.File {
 	}
 	for _, f := range samples {
 		for _, stem := range []string{format.TrimExt(f.Name), f.Name} {
-			if caption := byStem[stem]; caption != nil && caption.Name != f.Name {
+			caption := byStem[stem]
+			if caption == nil && captions[f.Name] == nil {
+				caption = byStem[norm.NFC.String(stem)]
+			}
+			if caption != nil && caption.Name != f.Name {
 				captions[f.Name] = caption
 			}
 		}
@@ -38,6 +50,17 @@ func findCaptions(allFiles, samples []source.File) map[string]*source.File {
 		return nil
 	}
 	return captions
+}
+
+// noteCaptionsInOtherForm records a correction if one of samples matches its caption only in another Unicode form.
+func noteCaptionsInOtherForm(ctx context.Context, samples []source.File, captions map[string]*source.File) {
+	isInOtherForm := func(f source.File) bool {
+		caption := captions[f.Name]
+		return caption != nil && !strings.HasPrefix(f.Name, format.TrimExt(caption.Name))
+	}
+	if slices.ContainsFunc(samples, isInOtherForm) {
+		format.NoteCorrection(ctx, "captions whose names are in another Unicode form are now paired with their samples")
+	}
 }
 
 // addCaptionFiles returns the sample files together with their caption files, in the order in which they appear in

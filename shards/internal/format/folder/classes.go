@@ -6,6 +6,8 @@ import (
 	"slices"
 	"strings"
 
+	"golang.org/x/text/unicode/norm"
+
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/files/slashpath"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
@@ -23,13 +25,40 @@ func (d *folder) assignClasses(files []source.File) (fileClasses, names []string
 	}
 	fileClasses = ClassesFromPaths(files)
 	names = slices.Clone(d.Classes)
+	labelOf, last := Labeler(d.Classes), ""
 	for i, class := range fileClasses {
-		if i == 0 || class != fileClasses[i-1] {
-			names = append(names, class)
+		if i > 0 && class == last {
+			fileClasses[i] = fileClasses[i-1]
+			continue
 		}
+		last = class
+		if label := labelOf(class); label >= 0 {
+			fileClasses[i] = d.Classes[label]
+		}
+		names = append(names, fileClasses[i])
 	}
 	slices.Sort(names)
 	return fileClasses, slices.DeleteFunc(slices.Compact(names), func(class string) bool { return class == "" })
+}
+
+// Labeler returns a function that finds a name's index in classes, or returns -1. A name that is not among them also
+// matches a class that differs only in its Unicode form.
+func Labeler(classes []string) func(name string) int {
+	labels := make(map[string]int, len(classes))
+	for label, name := range classes {
+		labels[norm.NFC.String(name)] = label
+	}
+	for label, name := range classes {
+		labels[name] = label
+	}
+	return func(name string) int {
+		if label, ok := labels[name]; ok {
+			return label
+		} else if label, ok := labels[norm.NFC.String(name)]; ok {
+			return label
+		}
+		return -1
+	}
 }
 
 // ClassesFromPaths returns the class name of each file, or "" if it has none. The class is the first directory below

@@ -9,7 +9,6 @@ import (
 	"strings"
 
 	"github.com/shardfeed/shardfeed/batch"
-	"github.com/shardfeed/shardfeed/internal/base/lazy"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
 	"github.com/shardfeed/shardfeed/shards/internal/source"
@@ -77,6 +76,7 @@ func (d *folder) open(ctx context.Context) ([]format.Part, error) {
 		d.columns = append(d.columns, label)
 	}
 	if len(captions) > 0 {
+		noteCaptionsInOtherForm(ctx, files, captions)
 		d.columns = append(d.columns, format.BytesColumn("text", ipcfile.Text))
 		if without := format.FilterByName(files, func(name string) bool { return captions[name] == nil }); len(without) > 0 {
 			format.Warn(ctx, fmt.Sprintf(`%s: no matching .txt caption file was found, so column "text" is empty for these samples`,
@@ -90,7 +90,6 @@ func (d *folder) open(ctx context.Context) ([]format.Part, error) {
 	if err != nil {
 		return nil, err
 	}
-	WarnIfMaskDirs(ctx, d.classes, "as classes")
 	setSample := func(ctx context.Context, i int, rows *format.Rows, contents [][]byte) (err error) {
 		if d.Refs {
 			err = rows.Set(m.Column, sampleRef(m, d.Files, fileIndices[i]))
@@ -178,31 +177,4 @@ func imageFolderOrder(files []source.File, class []string) []int {
 		}
 	}
 	return order
-}
-
-var (
-	imageDirPattern = lazy.Regexp(`(?i)(^|[-_ ]|jpeg|png|left)(image|img|photo|rgb|input|frame)s?($|[-_ 0-9])`)
-	maskDirPattern  = lazy.Regexp(`(?i)mask|label|annot|segment|trimap|ground.?truth|depth|target|(^|[-_ ])(gt|seg|ann)(s|fine)?($|[-_ ])`)
-)
-
-// FindMaskDirs returns two of the directory names that suggest images and their segmentation masks.
-func FindMaskDirs(dirs []string) (imageDir, maskDir string, found bool) {
-	masks := slices.IndexFunc(dirs, maskDirPattern().MatchString)
-	images := slices.IndexFunc(dirs, func(name string) bool {
-		return imageDirPattern().MatchString(name) && !maskDirPattern().MatchString(name)
-	})
-	if masks < 0 || images < 0 || len(dirs) > 8 {
-		return "", "", false
-	}
-	return dirs[images], dirs[masks], true
-}
-
-// WarnIfMaskDirs warns if two of the directory names suggest images and their segmentation masks. how is a phrase for
-// the message that says how the directories are read, such as "as classes".
-func WarnIfMaskDirs(ctx context.Context, dirs []string, how string) {
-	if images, masks, found := FindMaskDirs(dirs); found {
-		format.Warn(ctx, fmt.Sprintf("the directories %q and %q are read %s, with one row per file; "+
-			"to pair images with masks, add a metadata.csv with the columns file_name and mask_file_name",
-			images, masks, how))
-	}
 }

@@ -8,8 +8,8 @@
 // have one, with paths relative to that directory. A "path column" is replaced by the contents of its files:
 // file_name becomes image, audio or video, mask_file_name becomes mask, and file_names and frames_file_names become
 // lists. These names also work in records and in lists of records. In batches, a list of files is JSON with base64
-// contents. A missing image in file_name makes the row bad. Any other column with a missing file keeps its paths,
-// with a warning.
+// contents. A missing file in file_name makes the row bad, and so does one in any other column that is read. A column in
+// which no path refers to a file remains text.
 //
 // Audio, video, zip archives and images that need Pillow are read only if the folder has no other data, or if the
 // path selects them explicitly.

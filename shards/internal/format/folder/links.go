@@ -56,11 +56,12 @@ type mediaColumn struct {
 	*format.MediaType
 	name         string
 	isPathColumn bool // true if the values themselves are paths, false if the paths are in nested fields
+	// missing is the error for the first row that refers to a nonexistent file. Such a column cannot be read.
+	missing error
 }
 
-// newPathResolver finds the metadata columns in which every path refers to an existing file. Other columns keep their
-// paths as text. required lists the columns that the user needs (Options.Required). If skip is not nil, rows that
-// lack an essential file are passed to it and omitted.
+// newPathResolver finds the metadata columns whose paths refer to files. required lists the columns that the user
+// needs (Options.Required). If skip is not nil, rows that lack a file in such a column are passed to it and omitted.
 func newPathResolver(
 	ctx context.Context, files []source.File, blocks []*metadataBlock, required []string,
 	skip func(*format.RowError) error,
@@ -85,107 +86,103 @@ func newPathResolver(
 		}
 	}
 	hasImages := len(format.FilterByName(files, format.IsCommonImage)) > 0
-	if skip != nil {
-		if err := l.skipRowsWithMissingFiles(ctx, blocks, l.essentialColumns(blocks, required, hasImages), skip); err != nil {
+	names, missing := l.findMediaColumns(blocks)
+	if skip != nil && len(missing) > 0 {
+		if err := l.skipRowsWithMissingFiles(ctx, blocks, names, required, hasImages, skip); err != nil {
 			return nil, err
 		}
+		_, missing = l.findMediaColumns(blocks)
 	}
-	names, missing := map[string]bool{}, map[string]error{}
-	for _, m := range blocks {
-		for _, c := range m.columns {
-			names[c.Name] = true
-			paths := pathColumn().MatchString(c.Name)
-			for row := 0; row < c.Rows && (paths || c.Kind == ipcfile.JSON || c.Kind == ipcfile.Value); row++ {
-				if l.skipped[metadataRow{m, row}] {
-					continue
-				}
-				mediaColumn{format.ImageMedia, "", paths}.replacePaths(c.Value(row), func(name string) []byte {
-					if i, ok := l.lookup(m, name); !ok && missing[c.Name] == nil {
-						missing[c.Name] = l.missingFileError(m, row, name)
-					} else if ok && l.columns[c.Name].MediaType == nil {
-						medium := format.MediaTypeOf(files[i].Name)
-						l.columns[c.Name] = mediaColumn{medium, contentColumnName(medium, c.Name), paths}
-					}
-					return nil
-				})
-			}
+	main, isMainResolved := l.columns[format.FileName]
+	if err := missing[format.FileName]; err != nil && (hasImages || isMainResolved && !names[main.name]) {
+		if isMainResolved { // otherwise every row would be skipped
+			err = fmt.Errorf("%w; restore the file, or set Options.SkipBad to skip such rows", err)
 		}
-	}
-	if err := missing["file_name"]; err != nil && hasImages {
 		return nil, err
 	}
 	for _, name := range slices.Sorted(maps.Keys(names)) {
-		to := l.columns[name]
-		if missing[name] != nil {
-			message := fmt.Sprintf("%v, so column %q contains paths instead of file contents", missing[name], name)
-			if to.isPathColumn && !names[to.name] {
-				message += fmt.Sprintf("; to skip such rows instead, set Options.SkipBad and add %q to Options.Columns", to.name)
-			}
-			format.Warn(ctx, message)
-			delete(l.columns, name)
-		} else if to.isPathColumn && names[to.name] {
+		switch to, isResolved := l.columns[name]; {
+		case to.isPathColumn && names[to.name]:
 			format.Warn(ctx, fmt.Sprintf("%s: column %q contains paths instead of file contents because a column named %q "+
 				"already exists; rename the existing column", blocks[0].file.Name, name, to.name))
 			delete(l.columns, name)
+		case missing[name] == nil:
+		case isResolved:
+			to.missing = fmt.Errorf("%w; restore the file, or set Options.SkipBad to skip the rows that lack a file in column %q",
+				missing[name], to.name)
+			l.columns[name] = to
+		default:
+			format.Warn(ctx, fmt.Sprintf("%v, so column %q contains paths instead of file contents", missing[name], name))
 		}
 	}
 	l.keepsPaths = names[format.FileName] && l.columns[format.FileName].MediaType == nil
 	return l, nil
 }
 
-// essentialColumns returns the path columns in which a missing file invalidates the row: file_name in an image
-// dataset, and any column whose contents are listed in required. It omits a column if none of its files exist, since
-// the paths themselves are then wrong.
-func (l *pathResolver) essentialColumns(blocks []*metadataBlock, required []string, hasImages bool) map[string]bool {
-	names := map[string]bool{}
-	contentNames := map[string]string{} // such as "mask" for "mask_file_name"
+// findMediaColumns adds to l.columns the columns in which at least one path refers to an existing file. It returns the
+// names of all columns, and for each the error for its first missing file, if any. It ignores skipped rows.
+func (l *pathResolver) findMediaColumns(blocks []*metadataBlock) (names map[string]bool, missing map[string]error) {
+	names, missing = map[string]bool{}, map[string]error{}
 	for _, m := range blocks {
 		for _, c := range m.columns {
 			names[c.Name] = true
-			hasPaths := pathColumn().MatchString(c.Name)
-			for row := 0; hasPaths && row < c.Rows && contentNames[c.Name] == ""; row++ {
-				forEachPath(c, row, func(name string) {
-					if i, ok := l.lookup(m, name); ok {
-						contentNames[c.Name] = contentColumnName(format.MediaTypeOf(l.files[i].Name), c.Name)
-					}
-				})
-			}
+			l.forEachPath(m, c, func(row int, name string) {
+				if i, ok := l.lookup(m, name); !ok && missing[c.Name] == nil {
+					missing[c.Name] = l.missingFileError(m, row, name)
+				} else if ok && l.columns[c.Name].MediaType == nil {
+					medium := format.MediaTypeOf(l.files[i].Name)
+					l.columns[c.Name] = mediaColumn{MediaType: medium, name: contentColumnName(medium, c.Name), isPathColumn: pathColumn().MatchString(c.Name)}
+				}
+			})
 		}
 	}
-	essential := map[string]bool{}
-	for name, contentName := range contentNames {
-		isRequired := slices.Contains(required, contentName) && !names[contentName]
-		essential[name] = isRequired || hasImages && name == format.FileName
+	return names, missing
+}
+
+// forEachPath calls visit for each file path in column c of m, except in skipped rows.
+func (l *pathResolver) forEachPath(m *metadataBlock, c format.Column, visit func(row int, name string)) {
+	column := mediaColumn{MediaType: format.ImageMedia, isPathColumn: pathColumn().MatchString(c.Name)}
+	mayHavePaths := column.isPathColumn || c.Kind == ipcfile.JSON || c.Kind == ipcfile.Value
+	for row := 0; mayHavePaths && row < c.Rows; row++ {
+		if !l.skipped[metadataRow{m, row}] {
+			column.replacePaths(c.Value(row), func(name string) []byte {
+				visit(row, name)
+				return nil
+			})
+		}
 	}
-	return essential
 }
 
-// forEachPath calls visit for each file path in the given row of column c.
-func forEachPath(c format.Column, row int, visit func(name string)) {
-	mediaColumn{format.ImageMedia, "", true}.replacePaths(c.Value(row), func(name string) []byte {
-		visit(name)
-		return nil
-	})
-}
-
-// skipRowsWithMissingFiles finds the rows that refer to a missing file in one of the essential columns. It reports
-// each row to skip, and records it in l.skipped.
+// skipRowsWithMissingFiles finds the rows that refer to a missing file in file_name or in a required column. If required is
+// empty, all columns are. It reports each row to skip, and records it in l.skipped. names is the set of all columns.
 func (l *pathResolver) skipRowsWithMissingFiles(
-	ctx context.Context, blocks []*metadataBlock, essential map[string]bool, skip func(*format.RowError) error,
+	ctx context.Context, blocks []*metadataBlock, names map[string]bool, required []string, hasImages bool,
+	skip func(*format.RowError) error,
 ) error {
 	var bad []*format.RowError
 	skipped := map[metadataRow]bool{}
+	wasSkipped := map[metadataRow]bool{} // by v0.12.0, which required only images and the columns that the user had named
 	for _, m := range blocks {
 		for _, c := range m.columns {
-			for row := 0; essential[c.Name] && row < c.Rows; row++ {
-				forEachPath(c, row, func(name string) {
-					at := metadataRow{m, row}
-					if _, ok := l.lookup(m, name); !ok && !skipped[at] {
-						skipped[at] = true
-						bad = append(bad, l.missingFileError(m, row, name))
-					}
-				})
+			to, isResolved := l.columns[c.Name]
+			isMain, isNamed := c.Name == format.FileName, slices.Contains(required, to.name)
+			isMainImage, staysText := isMain && hasImages, to.isPathColumn && names[to.name]
+			isRequired := isMainImage || !staysText && (isMain || isNamed || len(required) == 0)
+			if !isResolved || !isRequired {
+				continue
 			}
+			l.forEachPath(m, c, func(row int, name string) {
+				if _, ok := l.lookup(m, name); ok {
+					return
+				}
+				at := metadataRow{m, row}
+				if !skipped[at] {
+					skipped[at], bad = true, append(bad, l.missingFileError(m, row, name))
+				}
+				if isMainImage || isNamed && to.isPathColumn {
+					wasSkipped[at] = true
+				}
+			})
 		}
 	}
 	if len(bad) == 0 {
@@ -197,6 +194,9 @@ func (l *pathResolver) skipRowsWithMissingFiles(
 		}
 	}
 	l.skipped = skipped
+	if len(wasSkipped) < len(skipped) {
+		format.NoteCorrection(ctx, "rows whose clip or mask is missing are now skipped")
+	}
 	// The cache replays this warning in later runs, which do not call skip.
 	format.Warn(ctx, fmt.Sprintf("%v; rows with a missing file are skipped (%d in total)", bad[0], len(bad)))
 	return nil
@@ -262,7 +262,11 @@ func (l *pathResolver) newSample(m *metadataBlock, row int, addFileName bool) (r
 	for _, c := range m.columns {
 		if to, ok := l.columns[c.Name]; ok {
 			to.replacePaths(c.Value(row), func(name string) []byte {
-				i, _ := l.lookup(m, name)
+				i, exists := l.lookup(m, name)
+				if to.missing != nil {
+					l.isListed[i] = l.isListed[i] || exists
+					return nil
+				}
 				f := &l.files[i]
 				if first == nil || c.Name == format.FileName {
 					fileName = name
@@ -288,7 +292,9 @@ func (l *pathResolver) newSample(m *metadataBlock, row int, addFileName bool) (r
 		for _, c := range m.columns {
 			name, cell := c.Name, c.Value(row)
 			to, linked := l.columns[name]
-			if text, _ := cell.(format.Text); len(text) > 0 && l.refColumns[name] {
+			if to.missing != nil { // folder.read marks the column as unreadable
+				name, cell = to.name, nil
+			} else if text, _ := cell.(format.Text); len(text) > 0 && l.refColumns[name] {
 				name, cell = to.name, refs[0]
 				refs = refs[1:]
 			} else if linked {

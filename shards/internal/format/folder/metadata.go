@@ -81,7 +81,11 @@ func (d *folder) openWithMetadata(ctx context.Context, tables []source.File) ([]
 		}
 		d.keys = format.MergeKeys(d.keys, keys)
 		for _, c := range m.columns {
-			c.Name = cmp.Or(resolver.columns[c.Name].name, c.Name)
+			to := resolver.columns[c.Name]
+			c.Name = cmp.Or(to.name, c.Name)
+			if to.missing != nil {
+				c.Fault = to.missing.Error()
+			}
 			d.mergeColumnAttrs(c, m.file.Name)
 		}
 		for row := range m.columns[0].Rows {
