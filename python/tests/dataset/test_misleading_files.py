@@ -56,31 +56,17 @@ def test_raises_if_splits_are_defined_only_by_list_files(tmp_path):
             first_batch(read(tmp_path, split="train"))
 
 
-def test_warns_if_tar_archives_contain_multiple_splits(tmp_path):
-    with warns_once("pets/train", "pets/val", "__key__"):
-        assert len(Dataset(write_archive(tmp_path / "a.tar", "pets/train/0.png", "pets/val/0.png"), split="train")) == 2
-    with does_not_warn():
-        assert len(Dataset(write_archive(tmp_path / "b.tar", "train/0.png", "test_tube/0.png"))) == 2
-    for number, folder in enumerate(["seg_train", "seg_test"]):
-        write_archive(tmp_path / f"shards/{number}.tar", f"{folder}/0.png")
-    with warns_once("seg_train", "seg_test"):
-        assert len(Dataset(tmp_path / "shards", split="train")) == 2
-
-
 def coco_names(folder, suffix=".png"):
     return [f"{folder}/COCO_{split}2014_1{suffix}" for split in ("train", "val")]
 
 
-def test_warning_about_tar_keys_comes_once_and_can_be_avoided(tmp_path):
+def test_sample_names_do_not_divide_the_tar_archives_of_a_split(tmp_path):
     for number in range(6):
         write_archive(tmp_path / f"train/{number}.tar", *coco_names(number))
     for read in Dataset, Dataset, Stream:  # the second Dataset reads the cache
-        with warns_once("COCO_val2014", 'set split to "*"'):
-            assert len(first_batch(read(tmp_path, split="train", columns=["__key__"]), 12)["__key__"]) == 12
-        for split in "*", "all":
+        for path, split in (tmp_path, "train"), (tmp_path / "train", None):
             with does_not_warn():
-                data = read(tmp_path / "train", split=split, columns=["__key__"])
-                assert len(set(first_batch(data, 12)["__key__"])) == 12
+                assert len(set(first_batch(read(path, split=split, columns=["__key__"]), 12)["__key__"])) == 12
 
 
 @pytest.mark.parametrize("path", ["train", ".", "train/*/*.png"])
