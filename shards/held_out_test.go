@@ -144,6 +144,9 @@ func TestOrdinaryKeywordsSelectNoFiles(t *testing.T) {
 		{files: "val/COCO_train2014_0.png val/COCO_val2014_1.png", split: "val", rows: "0 1"},
 		{files: "train_labeled/0.png test_public/0.png", split: "train", err: "may not denote a split", rows: "0"},
 		{files: "train/news_train.csv train/news_val.csv", split: "train", err: "may not denote a split", rows: "0"},
+		{files: "train/0.png test_public/0.png masks/0.png", split: "train", err: "may not denote a split", rows: "0"},
+		{files: "ant/0.png bus/0.png car/0.png test_tube/0.png train/0.png", split: "train", rows: "0:ant0 1:bus1 2:car2 3:test_tube3 4:train4"},
+		{files: "train/ant/0.png train/bee/0.png test_public/0.png a/0.png b/0.png", split: "train", rows: "0:ant0 1:bee1"},
 		{files: "train_0.png test_0.png logo.png", split: "train", rows: "0"},
 	})
 }

@@ -164,9 +164,18 @@ func (s *search) hasOrdinaryKeywords(g splitGuess, data dataListing) (bool, erro
 		lacksTraining := keywords[s.Split] == "train" && g.counts["train"] == 0
 		return lacksTraining || haveFreeNames(g.unassigned), nil
 	case !g.isUnambiguous && g.rule.isFlat(data.relPaths) && !g.rule.hasPair(data.relPaths):
-		return true, nil
+		// train/ beside test_public/ and masks/ may be a split, but beside many directories, it is a class.
+		const minClasses = 3
+		if !hasTrainingDir(data.relPaths) || len(dirsOf(g.unassigned)) >= minClasses {
+			return true, nil
+		}
 	}
 	return false, s.checkSelection(g, data)
+}
+
+// hasTrainingDir reports whether one of the outermost directories in which relPaths differ has a name such as train.
+func hasTrainingDir(relPaths []string) bool {
+	return slices.ContainsFunc(newClassLevel(dirsOf(relPaths)).names, func(name string) bool { return splitname.Denoted(name) == "train" })
 }
 
 // checkSelection returns an error if Options.Split omits files because of keywords that may not denote splits.
@@ -184,6 +193,8 @@ func (s *search) checkSelection(g splitGuess, data dataListing) error {
 
 	isDoubtful := false
 	switch g.rule.findKeywordPlace(data.relPaths, data.filePerSample) {
+	case inSplitNames:
+		isDoubtful = !g.isUnambiguous && (g.rule.isFlat(data.relPaths) || !hasTrainingDir(data.relPaths))
 	case inClassNames:
 		isDoubtful = true
 	case inSampleNames:
