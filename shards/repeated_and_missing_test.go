@@ -61,8 +61,11 @@ func TestTokenizerBesideTheDataIsSkipped(t *testing.T) {
 	tokenizer := tree{"tokenizer.json": "{\n\"a\": 1\n}", "tokenizer_config.json": "{\n\"b\": 1\n}", "vocab.txt": "x\ny\nz\n"}
 	for name, content := range map[string]string{"data.json": `[{"n": 1}, {"n": 2}]`, "data.jsonl": twoLines, "data.txt": "a\nb\n", "data.csv": "n\n1\n2\n"} {
 		dir := inDirectory(t, tokenizer.with(name, content))
-		expectRowCount(t, dir, shards.Options{}, 2)
-		expectRowCount(t, dir+"/*", exactlyTheseFiles, 2)
+		for path, opts := range map[string]shards.Options{dir: {}, dir + "/*": exactlyTheseFiles} {
+			if rows, _, err := readAllWithWarnings(t, path, opts); rows != 2 || err != nil {
+				t.Errorf("%s with %s: got %d rows and %v, want 2 rows", path, name, rows, err)
+			}
+		}
 	}
 	onlyMetadata := inDirectory(t, tree{"zarr.json": "{\n\"a\": 1\n}"}) + "/*.json"
 	refusalOf(t, onlyMetadata, shards.Options{}, "belong to a Zarr store")
