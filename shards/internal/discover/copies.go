@@ -54,7 +54,7 @@ func (s *search) findCopy(f *format.Format, selected []source.File, areEqual fun
 	}
 	slices.SortStableFunc(suspects, func(a, b *suspect) int { return cmp.Compare(a.evidence, b.evidence) })
 	for _, c := range suspects {
-		if example, isWhole := c.confirm(areEqual); isWhole || example.copy != nil && !needsWholeDir {
+		if example, isWhole := c.confirm(areEqual, needsWholeDir); isWhole || example.copy != nil && !needsWholeDir {
 			return s.describeCopy(c, example, isWhole, suspects, selected), true
 		}
 	}
@@ -63,18 +63,18 @@ func (s *search) findCopy(f *format.Format, selected []source.File, areEqual fun
 
 func isArrayFile(name string) bool { return format.HasSuffix(name, []string{".npy", ".npz", "-ubyte"}) }
 
-// confirm compares a few evenly spaced pairs, until one differs. It returns an equal pair, if there is one, and whether
-// all were equal.
-func (c *suspect) confirm(areEqual func(filePair) bool) (example filePair, isWhole bool) {
-	n := min(len(c.pairs), maxComparedFiles)
-	for i := range n {
-		pair := c.pairs[i*len(c.pairs)/n]
-		if !areEqual(pair) {
-			return example, false
+// confirm compares a few evenly spaced pairs. It returns an equal pair, if there is one, and whether all were equal. If
+// needsAll is set, it stops at the first pair that differs.
+func (c *suspect) confirm(areEqual func(filePair) bool, needsAll bool) (example filePair, isWhole bool) {
+	n, isWhole := min(len(c.pairs), maxComparedFiles), true
+	for i := 0; i < n && (isWhole || !needsAll); i++ {
+		if pair := c.pairs[i*len(c.pairs)/n]; areEqual(pair) {
+			example = cmp.Or(example, pair)
+		} else {
+			isWhole = false
 		}
-		example = cmp.Or(example, pair)
 	}
-	return example, true
+	return example, isWhole
 }
 
 // describeCopy returns the doubt about c, which is one of the suspects among files. example is a pair of equal files,
@@ -97,7 +97,7 @@ func (s *search) describeCopy(c *suspect, example filePair, isWhole bool, suspec
 	} else if len(suspects) > 1 {
 		doubt.Advice += ", and any other copies"
 	}
-	if pattern := patternWithoutCopies(files, suspects); pattern != "" {
+	if pattern := patternWithoutCopies(files, suspects); pattern != "" && s.isDir { // it could match more than the user's pattern
 		doubt.Advice = fmt.Sprintf("open '%s' instead, or keep only one copy of each file", pattern)
 	}
 	return doubt
