@@ -413,7 +413,6 @@ func TestSplitsAreDetectedAmongUnrelatedFiles(t *testing.T) {
 		{"train.csv test.csv sample_submission.csv", 2},
 		{"00.csv val.csv test.csv", 2},
 		{"train/0.csv test/0.csv notes/0.csv", 2},
-		{"train-station.csv car-test.csv tree.csv", 0},
 		{"train.csv more.csv", 0},
 		{"train test more", 2},
 	} {

@@ -153,10 +153,6 @@ func TestDesktopFaultsAndTheirAdvice(t *testing.T) {
 		unpacks    bool // whether the advice is to open a directory
 		rightRows  int
 	}{
-		{"val", anyContainer, photos("cat", "dog", "val/cat"), 6, `"val" seems to be a split`, removeClass, false, 4},
-		{"versioned split", anyContainer, photos("cat", "dog", "val_v2/cat"), 6, "seems to be a split", removeClass, false, 4},
-		{"flat test set", anyContainer, photos("cat", "dog", "TestSet"), 6, "seems to be a split", removeClass, false, 4},
-		{"train with classes", anyContainer, photos("cat", "dog", "train/cat"), 6, "seems to be a split", removeClass, false, 4},
 		{"copied class", anyContainer, photos("cat", "dog", "dog - Copy"), 6, `copy of "dog"`, removeClass, false, 4},
 		{"numbered class", anyContainer, pets.with("dog (1)/1.jpg", pets["dog/1.jpg"]), 5, "dog/1.jpg; both are read", removeCopy, false, 4},
 		{"copied photo", anyContainer, pets.with("dog/1 copy.jpg", pets["dog/1.jpg"]), 5, "rows are duplicated", removeCopy, false, 4},
@@ -203,7 +199,6 @@ func TestDesktopWarningsInEveryReader(t *testing.T) {
 	table := "x\n1\n"
 	checkWarningEverywhere(t, inDirectory(t, tree{"a.csv": table, "a copy.csv": table}), shards.Options{}, 2, "seems to be a copy")
 	checkWarningEverywhere(t, inDirectory(t, tree{"a.csv": table, ".b.csv.icloud": "x"})+"/*.csv", shards.Options{}, 1, "placeholder")
-	checkWarning(t, inDirectory(t, photos("cat", "dog", "val/cat")), shards.Options{Split: "train"}, 6, "seems to be a split")
 	inTwoForms := inDirectory(t, photos("train/Käse", "train/Kohl", norm.NFD.String("val/Käse")))
 	checkWarning(t, inTwoForms, shards.Options{Split: "validation"}, 2, "two Unicode forms")
 }

@@ -67,6 +67,7 @@ func TestKeywordInsideWordNeedsSibling(t *testing.T) {
 		{files: "train.csv test.csv trainLabels.csv testLabels.csv", split: "train", rows: "0"},
 		{files: pets, split: "train", rows: "0:ant0 1:bee1"},
 		{files: pets, split: "test", rows: "2:bee1"},
+		{files: pets, path: "testset", rows: "2:bee1"},
 		{files: "trainset/ant/0.png trainset/bee/0.png testset/0.png", split: "test", rows: "2"},
 		{files: "trainA/0.png trainB/0.png testA/0.png testB/0.png", split: "train", rows: "0:trainA0 1:trainB1"},
 		{files: "latest.csv strain.csv", rows: "0 1"},
@@ -92,6 +93,7 @@ func TestHeldOutFileBesideOthersIsRefused(t *testing.T) {
 		{files: "reviews[1].csv reviews[2]_final_test.csv", err: "final_test.csv", rows: "0"},
 		{files: "reviews.csv final_test.csv", split: "*", rows: "1 0"},
 		{files: "reviews.csv final_test.csv", path: "{reviews,final_test}.csv", rows: "1 0"},
+		{files: "train-station.csv car-test.csv tree.csv", err: "car-test.csv", rows: "0"},
 		{files: "news.csv news_test.csv", err: "belong to no split", rows: "0"},
 		{files: "news.csv news_test.csv", path: "*.csv", err: "news_test.csv", rows: "0"},
 		{files: "train.csv holdout.csv", path: "*.csv", err: "holdout.csv", rows: "0"},
@@ -117,6 +119,7 @@ func TestSplitDirectoryBesideClasses(t *testing.T) {
 	checkHeldOutCases(t, []heldOutCase{
 		{files: pets, split: "train", rows: "0:ant0 1:bee1"},
 		{files: pets, split: "validation", rows: "2:bee1"},
+		{files: pets, path: "val", rows: "2:bee1"},
 		{files: pets, split: "all", rows: "0:ant0 1:bee1 2:bee1"},
 		{files: pets, err: "has the splits", rows: "0:ant0 1:bee1"},
 		{files: pets + " test/0.png", split: "train", rows: "0:ant0 1:bee1"},
@@ -187,7 +190,8 @@ func TestUnreadListsOfSplitsAreRefused(t *testing.T) {
 		t.Errorf("without held-out shards, Energon's dataset has %d rows, want 3", n)
 	}
 	dir := writeFiles(t, t.TempDir(), archives(energon+"  val: [shard_2.tar]\n"))
-	for _, path := range []string{dir, dir + "/*.tar"} {
+	hub := discoveryCase{texts: archives(energon + "  val: [shard_2.tar]\n")}.createDatasets(t)[1]
+	for _, path := range []string{dir, dir + "/*.tar", hub} {
 		_, err := shards.Open(path, opts)
 		advice := suggestedPath.FindStringSubmatch(fmt.Sprint(err))
 		if advice == nil {
@@ -196,6 +200,10 @@ func TestUnreadListsOfSplitsAreRefused(t *testing.T) {
 		if n := mustOpen(t, advice[1], opts).Len(); n != 2 {
 			t.Errorf("%s has %d rows, want the 2 training rows", advice[1], n)
 		}
+	}
+	opts.Split = "all"
+	if n := mustOpen(t, dir, opts).Len(); n != 3 {
+		t.Errorf("all of Energon's splits have %d rows, want 3", n)
 	}
 }
 
