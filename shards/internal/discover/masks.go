@@ -17,28 +17,9 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
-const (
-	imageWords = `image|img|photo|rgb|input|frame`
-	// targetWords also occur in the names of ordinary classes.
-	targetWords = `label|depth|target`
-	maskWords   = `mask|annot|segment|trimap|ground.?truth|(^|[-_ ])(gt|seg|ann)(s|fine|coarse)?($|[-_ ])`
+const maxSiblingDirs = 8 // more directories than this are classes
 
-	maxSiblingDirs = 8 // more directories than this are classes
-)
-
-var (
-	imageDirPattern  = lazy.Regexp(`(?i)(^|[-_ ]|jpeg|png|left)(` + imageWords + `)s?(tr|ts)?($|[-_ 0-9])`)
-	maskDirPattern   = lazy.Regexp(`(?i)` + maskWords)
-	targetDirPattern = lazy.Regexp(`(?i)` + targetWords)
-	// classDirPattern matches names that describe the images themselves, such as with_mask or unlabeled.
-	classDirPattern = lazy.Regexp(`(?i)(mask|labell?|target)ed|(^|[-_ ])(no|non|with|without)[-_ ]?(mask|label|target)`)
-	rolePattern     = lazy.Regexp(`^(` + imageWords + `|` + targetWords + `|mask|annotation|segmentation|seg|gt)s?$`)
-	tokenPattern    = lazy.Regexp(`[0-9]+|[^-_ .0-9]+`)
-)
-
-func isMaskDir(name string) bool {
-	return (maskDirPattern().MatchString(name) || targetDirPattern().MatchString(name)) && !classDirPattern().MatchString(name)
-}
+var tokenPattern = lazy.Regexp(`[0-9]+|[^-_ .0-9]+`)
 
 // doubtMasks records a doubt if one directory of d contains images or arrays, and another their masks or labels.
 func (s *search) doubtMasks(d *Found) {
@@ -54,7 +35,7 @@ func (s *search) doubtMasks(d *Found) {
 		}
 	}
 	for depth, names := range s.dirNamesByDepth(d.Files, isSample) {
-		if len(names) > maxSiblingDirs || !slices.ContainsFunc(names, isMaskDir) || d.Format.Folder && folder.HasMetadata(d.Files) {
+		if len(names) > maxSiblingDirs || !slices.ContainsFunc(names, format.IsMaskDir) || d.Format.Folder && folder.HasMetadata(d.Files) {
 			continue
 		}
 		dirs := s.groupByDirName(format.FilterByName(d.Files, isSample), depth)
@@ -130,14 +111,14 @@ func (s *search) groupByDirName(files []source.File, depth int) []*namedDir {
 func findMaskDirs(dirs []*namedDir, areArrays bool) (images, masks *namedDir, found bool) {
 	mayContainImages := func(dir, masks *namedDir) bool {
 		isSplitWithMasks := len(splitsInName(dir.name)) > 0 && strings.HasPrefix(masks.name, dir.name) // train and train_masks
-		return !isMaskDir(dir.name) && (areArrays || isSplitWithMasks || imageDirPattern().MatchString(dir.name))
+		return !format.IsMaskDir(dir.name) && (areArrays || isSplitWithMasks || format.IsImageDir(dir.name))
 	}
 	for _, masks := range dirs {
 		for _, images := range dirs {
-			if !isMaskDir(masks.name) || !mayContainImages(images, masks) {
+			if !format.IsMaskDir(masks.name) || !mayContainImages(images, masks) {
 				continue
 			}
-			saysMask := maskDirPattern().MatchString(masks.name)
+			saysMask := format.HasMaskWord(masks.name)
 			if saysMask && haveOneParentPerImage(images, masks) {
 				return images, masks, true
 			}
@@ -146,7 +127,7 @@ func findMaskDirs(dirs []*namedDir, areArrays bool) (images, masks *namedDir, fo
 			}
 			// If unrelated directories pair up too, each class may just number its files in the same way.
 			unrelated := slices.DeleteFunc(slices.Clone(dirs), func(other *namedDir) bool {
-				return isMaskDir(other.name) || mayContainImages(other, masks) || !pairUp(images, other)
+				return format.IsMaskDir(other.name) || mayContainImages(other, masks) || !pairUp(images, other)
 			})
 			if len(unrelated) == 0 || len(unrelated) == 1 && saysMask {
 				return images, masks, true
@@ -190,5 +171,5 @@ func pairUp(images, masks *namedDir) bool {
 func identifyingTokens(name, dir string) []string {
 	stem := strings.ToLower(format.TrimExt(path.Base(name)))
 	stem = strings.Replace(stem, "_"+strings.ToLower(dir), "_", 1)
-	return slices.DeleteFunc(tokenPattern().FindAllString(stem, -1), rolePattern().MatchString)
+	return slices.DeleteFunc(tokenPattern().FindAllString(stem, -1), format.IsImageOrMaskWord)
 }

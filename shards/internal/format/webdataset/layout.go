@@ -11,7 +11,6 @@ import (
 	"strings"
 
 	"github.com/shardfeed/shardfeed/shards/internal/format"
-	"github.com/shardfeed/shardfeed/shards/internal/format/folder"
 )
 
 // layout lists the sample files of an archive, in order to compare its directories once all of them are known.
@@ -145,14 +144,19 @@ func findMaskDirs(files map[string][]*listedFile, dirs []string) (images, masks 
 		return stems, numFiles == len(stems)
 	}
 	for _, parent := range slices.Sorted(maps.Keys(children)) {
-		if images, masks, found = folder.FindMaskDirs(children[parent]); !found {
+		const maxSiblings = 8 // more directories than this are classes
+		names := children[parent]
+		i := slices.IndexFunc(names, func(name string) bool { return format.IsImageDir(name) && !format.IsMaskDir(name) })
+		k := slices.IndexFunc(names, format.IsMaskDir)
+		if i < 0 || k < 0 || len(names) > maxSiblings {
 			continue
 		}
-		images, masks = parent+images+"/", parent+masks+"/"
+		images, masks = parent+names[i]+"/", parent+names[k]+"/"
 		imageStems, areSingle := stemsBelow(images)
 		maskStems, _ := stemsBelow(masks)
 		canBePaired := len(imageStems) == len(maskStems) || 2*countShared(imageStems, maskStems) > len(maskStems)
-		if areSingle && canBePaired {
+		mayBeClasses := len(names) > 2 && !format.HasMaskWord(names[k]) // as in photo, sketch and label
+		if areSingle && canBePaired && !mayBeClasses {
 			return images, masks, true
 		}
 	}
