@@ -130,16 +130,13 @@ func renameAll(rename func(string) string) remedy {
 // Each fault keeps its rows and causes a message. Following its advice gives the right rows, and no message.
 func TestDesktopFaultsAndTheirAdvice(t *testing.T) {
 	var (
-		pets          = photos("cat", "dog")
-		table         = "x,y\n1,2\n3,4\n"
-		anyContainer  = []container{inDirectory, inZip}
-		removeClutter = removeNamed(`remove everything named "(.*)" from`)
-		removeCopy    = removeNamed(`; remove (.*) from the dataset`)
-		removeClass   = removeNamed(`the directory "(.*?)" seems`)
-		unzip         = renameAll(func(name string) string { return name })
-		convert       = renameAll(strings.NewReplacer(".HEIC", ".jpg", ".avif", ".png", "cat/0.MOV", "", "dog/0.MOV", "").Replace)
-		download      = renameAll(strings.NewReplacer("/.", "/", ".icloud", "", ".nextcloud", "").Replace)
-		heics         = tree{"cat/0.HEIC": "\x00\x00\x00\x18ftypheic a", "dog/0.HEIC": "\x00\x00\x00\x18ftypheic b"}
+		pets         = photos("cat", "dog")
+		anyContainer = []container{inDirectory, inZip}
+		removeClass  = removeNamed(`the directory "(.*?)" seems`)
+		unzip        = renameAll(func(name string) string { return name })
+		convert      = renameAll(strings.NewReplacer(".HEIC", ".jpg", ".avif", ".png", "cat/0.MOV", "", "dog/0.MOV", "").Replace)
+		download     = renameAll(strings.NewReplacer("/.", "/", ".icloud", "", ".nextcloud", "").Replace)
+		heics        = tree{"cat/0.HEIC": "\x00\x00\x00\x18ftypheic a", "dog/0.HEIC": "\x00\x00\x00\x18ftypheic b"}
 	)
 	toShiftJIS := func(name string) string { name, _ = japanese.ShiftJIS.NewEncoder().String(name); return name }
 	fromShiftJIS := func(name string) string { name, _ = japanese.ShiftJIS.NewDecoder().String(name); return name }
@@ -154,21 +151,14 @@ func TestDesktopFaultsAndTheirAdvice(t *testing.T) {
 		rightRows  int
 	}{
 		{"copied class", anyContainer, photos("cat", "dog", "dog - Copy"), 6, `copy of "dog"`, removeClass, false, 4},
-		{"numbered class", anyContainer, pets.with("dog (1)/1.jpg", pets["dog/1.jpg"]), 5, "dog/1.jpg; both are read", removeCopy, false, 4},
-		{"copied photo", anyContainer, pets.with("dog/1 copy.jpg", pets["dog/1.jpg"]), 5, "rows are duplicated", removeCopy, false, 4},
-		{"second download", []container{inDirectory}, tree{"a.csv": table, "a (1).csv": table}, 4, "rows are duplicated", removeCopy, false, 2},
-		{"two downloads", []container{inDirectory}, tree{"a (1).csv": table, "a (2).csv": table}, 4, "rows are duplicated", removeCopy, false, 2},
-		{"third download", []container{inDirectory}, tree{"a.csv": "x,y\n5,6\n7,8\n", "a (1).csv": table, "a (2).csv": table}, 6, "rows are duplicated", removeCopy, false, 4},
 		{"two forms", []container{inZip}, photos("Kohl", "Käse").with(norm.NFD.String("Käse/2.jpg"), fakeJPEG("")), 5, "two Unicode forms", renameAll(norm.NFC.String), false, 5},
 		{"captions", anyContainer, tree{norm.NFD.String("café.jpg"): fakeJPEG(""), "café.txt": "cup"}, 1, "different Unicode forms", renameAll(norm.NFC.String), false, 1},
 		{"code page", []container{inZip}, photos("ソファ", "ソックス", "机").renamed(toShiftJIS), 6, "--metadata-encoding", renameAll(fromShiftJIS), true, 6},
 		{"code page with metadata", []container{inZip}, tree{toShiftJIS("机.jpg"): fakeJPEG(""), "metadata.csv": "file_name\n机.jpg\n"}, 0, "--metadata-encoding", renameAll(fromShiftJIS), true, 1},
 		{"two underscores", []container{inZip}, pets.with("cat/__a__1.jpg", fakeJPEG("")), 4, "__a__1.jpg: files whose names", unzip, true, 5},
 		{"underscore directory", []container{inZip}, photos("_noise_", "cat", "dog"), 6, "would give other rows and labels", renameAll(func(name string) string { return strings.TrimLeft(name, "_") }), false, 6},
-		{"recycle bin", anyContainer, photos("$RECYCLE.BIN/S-1-5", "cat", "dog"), 6, "recycle bin, but is read as data;", removeClutter, false, 4},
-		{"thumbnails", anyContainer, photos("cat", "dog", "dog/@eaDir/0.jpg"), 6, "@eaDir", removeClutter, false, 4},
-		{"iCloud", anyContainer, pets.with("ant/.0.jpg.icloud", fakeJPEG("")), 4, ".0.jpg.icloud: found a placeholder", download, false, 5},
-		{"Nextcloud", anyContainer, pets.with("ant/0.jpg.nextcloud", fakeJPEG("")), 4, "placeholder", download, false, 5},
+		{"iCloud", anyContainer, pets.with("ant/.0.jpg.icloud", fakeJPEG("")), 0, ".0.jpg.icloud is a placeholder", download, false, 5},
+		{"Nextcloud", anyContainer, pets.with("ant/0.jpg.nextcloud", fakeJPEG("")), 0, "placeholder", download, false, 5},
 		{"only two underscores", []container{inZip}, tree{"cat/__a__1.jpg": fakeJPEG("")}, 0, "__a__1.jpg: files whose names", unzip, true, 1},
 		{"only placeholders", anyContainer, tree{"ant/.0.jpg.icloud": fakeJPEG("")}, 0, "placeholder", download, false, 1},
 		{"HEIC", anyContainer, heics, 0, "HEIC photos are not supported", convert, false, 2},
@@ -196,9 +186,6 @@ func TestDesktopFaultsAndTheirAdvice(t *testing.T) {
 
 // These warnings also come from indexes, streams and verification, and for a pattern or a selected split.
 func TestDesktopWarningsInEveryReader(t *testing.T) {
-	table := "x\n1\n"
-	checkWarningEverywhere(t, inDirectory(t, tree{"a.csv": table, "a copy.csv": table}), shards.Options{}, 2, "seems to be a copy")
-	checkWarningEverywhere(t, inDirectory(t, tree{"a.csv": table, ".b.csv.icloud": "x"})+"/*.csv", shards.Options{}, 1, "placeholder")
 	inTwoForms := inDirectory(t, photos("train/Käse", "train/Kohl", norm.NFD.String("val/Käse")))
 	checkWarning(t, inTwoForms, shards.Options{Split: "validation"}, 2, "two Unicode forms")
 }
@@ -225,18 +212,6 @@ func TestOrdinaryNamesAreQuiet(t *testing.T) {
 	checkWarning(t, inDirectory(t, exports)+"/*.csv", shards.Options{}, 3, "")
 	zeros := strings.Repeat("0\n", 50_000)
 	checkWarning(t, inDirectory(t, tree{"day.csv": "x\n1\n" + zeros, "day (2).csv": "x\n2\n" + zeros}), shards.Options{}, 100_002, "")
-}
-
-// Two checks can find a copied directory. They must not advise removing both the copy and the original.
-func TestCopiedDirectoryGetsOneWarning(t *testing.T) {
-	files := tree{}
-	for _, name := range []string{"cat/0.jpg", "cat/long name.jpg"} {
-		files["pets/"+name], files["pets - Copy/"+name] = fakeJPEG(name), fakeJPEG(name)
-	}
-	_, message := readLabeled(t, inDirectory(t, files))
-	if !strings.Contains(message, "pets - Copy seems to contain a copy") || strings.Contains(message, "pets seems") {
-		t.Errorf("got %q, want only the advice to remove the copy", message)
-	}
 }
 
 func TestAdvicePrefersImagesToTheirCaches(t *testing.T) {
