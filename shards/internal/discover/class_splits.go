@@ -3,7 +3,9 @@ package discover
 // This file handles held-out directories that lie among the class directories of an image, audio or video folder.
 
 import (
+	"context"
 	"fmt"
+	"maps"
 	"path"
 	"slices"
 	"strings"
@@ -111,6 +113,31 @@ func guessSplitsBesideClasses(g splitGuess, relPaths []string) (better splitGues
 		}
 		return []string{"train"}, name
 	}, relPaths), true
+}
+
+// listClassesBeside returns the training split if the dataset's path is a directory such as val that lies among the training
+// classes. To avoid listing an unrelated parent, it first checks that one of the classes of d also exists there.
+func (s *search) listClassesBeside(ctx context.Context, d *Found) ([]siblingSplit, error) {
+	parent, name := s.splitDir()
+	firstClass := slices.Min(slices.Collect(maps.Keys(outermostDirs(d.Files))))
+	if splitOfDir(name) == "" || len(listSibling(ctx, parent+firstClass+"/", d.Format).samples) == 0 {
+		return nil, nil // runSearch reports a storage failure
+	}
+	whole := listSibling(ctx, parent, d.Format)
+	if len(whole.samples) == 0 {
+		return nil, whole.err
+	}
+	inParent := newSearch(parent, whole.samples)
+	relPaths := make([]string, len(whole.samples))
+	for i, f := range whole.samples {
+		relPaths[i] = inParent.relPath(f)
+	}
+	g, ok := guessSplitsBesideClasses(splitGuess{unassigned: relPaths}, relPaths)
+	if !ok {
+		return nil, nil
+	}
+	whole.isTraining, whole.samples = true, inParent.filesOfSplit(dataListing{read: whole.samples}, g.rule, "train")
+	return []siblingSplit{whole}, nil
 }
 
 // doubtSplitsAmongClasses raises a doubt if samples that are all read as training data include a directory such as test/,

@@ -116,10 +116,17 @@ func (s *search) findClasses(ctx context.Context, d *Found, splits splitFiles, d
 	var siblings []siblingSplit
 	if len(splits) == 1 && own.trainingPaths() != nil && len(outermostDirs(d.Files)) > 0 {
 		var failure error
-		if siblings, failure = own.listSiblingSplits(ctx, d.Format); failure != nil {
+		siblings, failure = own.listSiblingSplits(ctx, d.Format)
+		found.hasNewSibling = len(siblings) > 0 && (!own.isNamedLikeSplit() || siblings[0].hasBrokenLinks)
+		if hasTraining := len(siblings) > 0 && siblings[0].isTraining; !hasTraining && failure == nil {
+			var training []siblingSplit
+			if training, failure = own.listClassesBeside(ctx, d); training != nil {
+				siblings, found.hasNewSibling = append(training, siblings...), true
+			}
+		}
+		if failure != nil {
 			s.doubtLabelsWithoutTraining(ctx, d, failure)
 		}
-		found.hasNewSibling = len(siblings) > 0 && (!own.isNamedLikeSplit() || siblings[0].hasBrokenLinks)
 	}
 	for _, split := range siblings {
 		sibling := newSearch(split.path, split.samples)
