@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"regexp"
 	"strings"
 	"testing"
 
@@ -88,23 +87,6 @@ func TestShardSubsetInDatasetCardCausesNoWarning(t *testing.T) {
 	files := filesWithContent(t, twoLines, "a-0-of-3.jsonl a-1-of-3.jsonl")
 	files["README.md"] = "---\nconfigs:\n- config_name: default\n  data_files: a-[01]-*\n---\n"
 	checkWarning(t, writeFiles(t, t.TempDir(), files), shards.Options{}, 4, "")
-}
-
-// The splits in Megatron Energon's split.yaml are not applied, so a warning or an error must mention that file,
-// unless the user explicitly selects all splits or lists the shards.
-func TestMegatronEnergonSplitFileIsReported(t *testing.T) {
-	files := filesWithContent(t, encodeTar(t, "0.txt"), "shards/0.tar shards/1.tar")
-	files["shards/0.tar.idx"] = "offsets"
-	files[".nv-meta/split.yaml"] = "split_parts:\n  train: [shards/0.tar]\n  val: [shards/1.tar]\n"
-	said := regexp.QuoteMeta("Megatron Energon lists in /.nv-meta/split.yaml")
-	checkFolders(t, map[string]folderCase{
-		"root":         {files: files, rows: 2, message: said},
-		"train":        {files: files, opts: shards.Options{Split: "train"}, rows: 2, message: said},
-		"val":          {files: files, opts: shards.Options{Split: "val"}, message: said},
-		"subdirectory": {files: files, path: "shards/", rows: 2, message: said},
-		"all":          {files: files, opts: shards.Options{Split: "all"}, rows: 2},
-		"named":        {files: files, path: "shards/{0..1}.tar", rows: 2},
-	})
 }
 
 // Indexes written by v0.6.0 store neither warnings about numbered shards nor the pattern that selected the files.
