@@ -1,8 +1,7 @@
 package shards
 
 import (
-	"context"
-
+	"github.com/shardfeed/shardfeed/internal/files/cachedir"
 	"github.com/shardfeed/shardfeed/internal/remote/redact"
 	"github.com/shardfeed/shardfeed/shards/internal/discover"
 	"github.com/shardfeed/shardfeed/shards/internal/filecopy"
@@ -11,17 +10,15 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
-// warnIfModTimeUnknown reports whether the dataset is on a mount that does not provide real modification times. If
-// so, it warns that cached rows may be stale.
-func warnIfModTimeUnknown(ctx context.Context, found *discover.Found, warn func(string)) bool {
-	first := firstFileName(found)
-	if !source.HasUnknownTime(ctx, first) {
-		return false
+// joinRunIfModTimeUnknown reports whether the dataset is on a mount that does not provide real modification times. A
+// file may then have changed unnoticed, so o is configured to share cached rows only with the processes that
+// have the dataset open at the same time. Call leave when the table is closed.
+func (o *Options) joinRunIfModTimeUnknown(path string, found *discover.Found) (isUnknown bool, leave func()) {
+	if !source.HasUnknownTime(o.Context, firstFileName(found)) {
+		return false, func() {}
 	}
-	warn(first + ": cached rows may be stale because the mount does not seem to report real modification times; " +
-		"remount with rclone's --use-server-modtime option, " +
-		"or clear the cache whenever the files change (shardfeed cache --remove --all)")
-	return true
+	o.run, leave = cachedir.JoinRun(o.Cache, o.CacheSize, cachedir.Absolute(path))
+	return true, leave
 }
 
 // firstFileName returns the name of the dataset's first file, or "" if it has no files.

@@ -112,7 +112,6 @@ func WriteIndex(path, file string, opts IndexOptions) (complete bool, err error)
 			"because the server sends no ETag or Last-Modified header; " +
 			"to record checksums, index a local copy of the data and upload that index")
 	}
-	warnIfModTimeUnknown(o.Context, found, o.Warn)
 	defer source.TrimCache(o.Context, o.CacheSize)
 	defer o.useBucketCopies(path, found, forIndex)()
 	job.Corrections = o.corrections.list()

@@ -60,17 +60,18 @@ func Open(path string, opts Options) (*Table, error) {
 	pinned := cachedir.Pin(path)
 	var rows mapped.Reader
 	found, err := findFiles(path, &opts)
-	releaseCopies := func() {}
+	releaseCopies, leaveRun := func() {}, func() {}
 	unpin := func() {
 		pinned()
 		releaseCopies()
+		leaveRun()
 		source.Release(opts.Context)
 	}
 	hasUnknownTime := false
 	var opened *openedFiles
 	if err == nil {
 		opened, opts.Context = recordOpenedFiles(opts.Context, found)
-		hasUnknownTime = warnIfModTimeUnknown(opts.Context, found, opts.Warn)
+		hasUnknownTime, leaveRun = opts.joinRunIfModTimeUnknown(path, found)
 		releaseCopies = opts.useBucketCopies(path, found, forTable)
 		rows, err = openReader(path, found, opts)
 		source.TrimCache(opts.Context, opts.CacheSize)

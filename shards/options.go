@@ -177,6 +177,7 @@ type Options struct {
 	Warn func(string)
 
 	corrections *correctionLog // set while a dataset is being opened
+	run         string         // see joinRunIfModTimeUnknown
 }
 
 // Progress reports how much of a dataset has been decoded.
@@ -297,6 +298,7 @@ func (o Options) cacheOptions() cache.Options {
 			Orient:    o.Orient,
 		},
 		Read:              o.readOptions(),
+		Run:               o.run,
 		Split:             o.Split,
 		Config:            o.Config,
 		SkipBad:           o.SkipBad,

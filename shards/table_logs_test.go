@@ -97,6 +97,8 @@ func TestDeltaLogFiltersBeforeSplitsAreInferred(t *testing.T) {
 	lacksTest := deltaLog(deltaAdd("split=train/a.parquet"), deltaAdd("split=test/b.parquet"), deltaAdd("split=test/gone.parquet"))
 	converted := deltaLog(deltaAdd("a.parquet"), deltaAdd("b.parquet"))
 	converted["t/_spark_metadata/0"] = sinkBatch("a.parquet")
+	fromHive := deltaLog(deltaAdd("000001_0"))
+	fromHive["t/000000_0"], fromHive["t/000001_0"] = encodeParquet(t, struct{ N int64 }{6}), encodeParquet(t, struct{ N int64 }{7})
 	nested := deltaLog(deltaAdd("a.parquet"))
 	nested["t/inner/_delta_log/0.json"] = deltaAdd("b.parquet")
 	checkDiscoveryCases(t, []discoveryCase{
@@ -109,6 +111,7 @@ func TestDeltaLogFiltersBeforeSplitsAreInferred(t *testing.T) {
 		{files: files, texts: lacksTest, path: "t/split=test/b*", rows: "1"},
 		{files: files, texts: lacksTest, path: "t/split=test/b.parquet", rows: "1"},
 		{files: "t/a.parquet t/_change_data/b.parquet", texts: deltaLog(deltaAdd("a.parquet")), path: "t", rows: "0"},
+		{texts: fromHive, path: "t", rows: "7"},
 		{files: "t/a.parquet t/b.parquet", texts: converted, path: "t", rows: "0 1"},
 		{files: "t/a.parquet t/inner/b.parquet t/inner/c.parquet", texts: nested, path: "t", rows: "0 1"},
 	})

@@ -68,7 +68,6 @@ func VerifyWith(path string, opts Options, decode func(image []byte) error, repo
 	discoverOpts.Verifying = true
 	all, err := discover.FindAll(ctx, path, discoverOpts)
 	for _, found := range all {
-		warnIfModTimeUnknown(ctx, found, opts.Warn) // the cache may be stale even if the files are intact
 		if found.Index != nil {
 			if _, err = found.Index.ReadLengths(ctx); err == nil {
 				sum, err = verifyIndex(ctx, redact.Path(path), found.Index, opts, decode, record)

@@ -265,11 +265,12 @@ func TestReopenDetectsChangedFile(t *testing.T) {
 }
 
 // On an rclone mount with --no-modtime, stat cannot detect that a file was replaced by another of the same size.
-// shardfeed must still read the new contents, and warn each time it opens the dataset.
+// shardfeed must still read the new contents.
 func TestReplacedFileOnMountWithoutModTimes(t *testing.T) {
 	for name, content := range map[string]func(version int) []byte{
 		"a.bin":   func(version int) []byte { return randomBytes(version, 1<<20) },
 		"a.arrow": func(version int) []byte { return makeArrowStream(t, 64+64*version, 128-64*version) },
+		"a.csv":   func(version int) []byte { return fmt.Appendf(nil, "n\n%d\n7\n", version) },
 	} {
 		t.Run(name, func(t *testing.T) {
 			folder := filepath.Join(t.TempDir(), "data")
@@ -280,19 +281,10 @@ func TestReplacedFileOnMountWithoutModTimes(t *testing.T) {
 			writeFile(t, folder+"/train/"+name, content(0))
 			v := mountWithClient(t, "rclone-no-modtime", folder)
 			j := d.newReadJob(t, v.dir)
-			var warnings atomic.Int64
-			j.config.Warn = func(message string) {
-				if strings.Contains(message, "--use-server-modtime") {
-					warnings.Add(1)
-				}
-			}
 			checkMatchesLocalDisk(t, readJob.readAsTable, j, v, folder)
 			writeFile(t, folder+"/train/"+name, content(1))
 			v.injectFailure(t, failure{Remount: true})
 			checkMatchesLocalDisk(t, readJob.readAsTable, j, v, folder)
-			if got := warnings.Load(); got != 2 {
-				t.Errorf("got %d warnings after opening the dataset twice, want 2", got)
-			}
 		})
 	}
 }

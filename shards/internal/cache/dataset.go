@@ -180,7 +180,7 @@ func newDataset(ctx context.Context, in input, opts Options, plan *format.Plan) 
 		return nil, fmt.Errorf("shards: %w", err)
 	}
 	d.optionsKey = scanlog.Key(fmt.Sprint(cachedir.Version), identityOf(in.format.Name, shared, ipcfile.Whole{}, plan, sourceDir),
-		string(planJSON)+companions+opts.Format.Choice.CacheKey(in.format))
+		string(planJSON)+companions+opts.Run+opts.Format.Choice.CacheKey(in.format))
 	if required := opts.Format.Required; required != nil {
 		d.optionsKey = scanlog.Key(d.optionsKey, format.Wanted(required).String())
 	}

@@ -40,6 +40,9 @@ type Options struct {
 	// call has decoded them.
 	WarnOfCachedSkips bool
 
+	// Run, if not empty, restricts the cached rows to callers with the same value. See cachedir.JoinRun.
+	Run string
+
 	Split, Config string
 	Counts        []int // row count of each file, or nil; if set, all files must have the same schema
 

@@ -59,8 +59,8 @@
 // # Files that may yield wrong rows
 //
 // Several systems leave outdated or uncommitted rows in their files, and keep a log of the files that count.
-// Package tablelog finds that log before the format is detected. The path is rejected, or causes a warning, unless
-// the log shows that all selected files are live (tables.go).
+// Package tablelog finds that log, which filters the listing before splits are inferred. A log that cannot be read or
+// applied is a doubt (tables.go), and so is a storage failure that may hide a log, card or marker (failures.go).
 //
 // foreign.go rejects a directory whose rows would all come from the metadata or chunks of another library,
 // such as Zarr, Lance, litdata, TFDS, LeRobot or a tokenizer. Other checks warn about likely duplicates

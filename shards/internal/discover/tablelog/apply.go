@@ -32,7 +32,7 @@ func Assign(tables []*Table, files []source.File, listedDir string, isDir bool) 
 	for _, t := range tables {
 		t.isWhole = t.isListed && isDir && len(t.dir) >= len(listedDir)
 		t.data = source.Filter(t.filesBelow(files), func(f *source.File) bool {
-			if t.kind.onlyParquet && path.Ext(f.Name) != ".parquet" {
+			if !t.kind.mayBeData(path.Base(f.Name)) {
 				return false
 			}
 			owner := owners[f.Name]
@@ -42,6 +42,18 @@ func Assign(tables []*Table, files []source.File, listedDir string, isDir bool) 
 			return owner == nil || owner.dir == t.dir && t.kind.filter == nil
 		})
 	}
+}
+
+// mayBeData reports whether the named file in a table's directory may contain its rows.
+func (k *tableFormat) mayBeData(name string) bool {
+	switch path.Ext(name) {
+	case ".parquet":
+		return true
+	case "", ".parq", ".pq": // a table that was converted from Hive, for example, keeps names such as 000000_0
+		listsAdoptedFiles := k.adoptsFiles && k.filter != nil
+		return !k.onlyParquet || listsAdoptedFiles && !source.IsAuxiliary(name)
+	}
+	return !k.onlyParquet
 }
 
 // Filter reads the log of t, and returns the names of the data files that do not count. If the log cannot be read, the
