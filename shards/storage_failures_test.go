@@ -77,6 +77,32 @@ func TestOptionalRemoteFiles(t *testing.T) {
 	}
 }
 
+// A failed lookup of a log is an error, but a cached dataset still opens if the whole server is unavailable.
+func TestLogLookupDuringAnOutage(t *testing.T) {
+	bucket := &testserver.Bucket{}
+	server := testserver.StartS3(t, bucket)
+	bucket.Put("t/k=1/a.parquet", []byte(encodeParquet(t, struct{ N int64 }{7})))
+	path := "s3://" + bucket.Name + "/t/k=1/"
+	opts := shards.Options{Cache: t.TempDir(), Timeout: time.Millisecond, Warn: func(string) {}}
+	isLog := func(r *http.Request) bool { return strings.Contains(r.URL.String(), "_delta_log") }
+	for _, c := range []struct {
+		name  string
+		fault testserver.Fault
+		rows  string
+	}{
+		{"no fault", nil, "7"},
+		{"a policy that allows only the prefix", testserver.If(isLog, testserver.Status(http.StatusForbidden, "AccessDenied")), "7"},
+		{"a failed lookup", testserver.If(isLog, testserver.Status(http.StatusTeapot, "Broken")), ""},
+		{"an outage", testserver.Status(http.StatusServiceUnavailable, "SlowDown"), "7"},
+	} {
+		server.SetFault(c.fault)
+		rows, err := readFirstColumn(t, path, opts)
+		if rows != c.rows || err != nil && !strings.HasSuffix(err.Error(), "list them in braces") {
+			t.Errorf("%s: got rows %q and error %v, want rows %q", c.name, rows, err, c.rows)
+		}
+	}
+}
+
 // A broken link in a table's log hides neither the log nor the failure to read it.
 func TestBrokenLinkInTableLog(t *testing.T) {
 	needs.Unix(t, "symbolic links")
