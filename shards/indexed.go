@@ -74,7 +74,7 @@ func cacheOptionsForIndex(path string, x *index.Index, opts Options, r retype.Op
 // had the wrong effect when x was built.
 func (o Options) warnAboutIndexOptions(ctx context.Context, path string, x *index.Index) {
 	f, given, stored := all.Lookup(x.Format), o.cacheOptions().Format, x.Options.CSV
-	mayHaveCSVMetadata := f.Folder || f.ArchiveClasses != nil
+	mayHaveCSVMetadata := f.Folder || f.ZippedFolder
 	if mayHaveCSVMetadata {
 		if !csv.Agree(given.CSV, stored) {
 			format.Warn(ctx, path+": ignoring the csv option: the index was built with different settings; "+

@@ -11,6 +11,7 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/cache"
 	"github.com/shardfeed/shardfeed/shards/internal/discover"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
+	"github.com/shardfeed/shardfeed/shards/internal/format/all"
 	"github.com/shardfeed/shardfeed/shards/internal/index"
 	"github.com/shardfeed/shardfeed/shards/internal/retype"
 	"github.com/shardfeed/shardfeed/shards/internal/source"
@@ -53,7 +54,8 @@ func recheckIndexedFiles(ctx context.Context, x *index.Index) (reasons []error) 
 	}
 	dir := files[0].Root
 	isElsewhere := func(f source.File) bool { return f.Root != dir || f.Root == f.Name }
-	if slices.ContainsFunc(files, isElsewhere) { // the index does not record its pattern, so only its warnings can tell
+	isOneArchive := len(files) == 1 && all.Lookup(x.Format).ZippedFolder // naming it settles nothing about its members
+	if !isOneArchive && slices.ContainsFunc(files, isElsewhere) {        // the index does not record its pattern, so only its warnings can tell
 		if x.Options.Split == discover.EveryFile {
 			return nil
 		}
@@ -78,7 +80,7 @@ func recheckIndexedFiles(ctx context.Context, x *index.Index) (reasons []error) 
 		isSelected[f.Name] = true
 	}
 	hasSameFiles := !slices.ContainsFunc(files, func(f source.File) bool { return !isSelected[f.Name] })
-	if hasSameFiles && slices.Equal(found.Classes, x.Options.Classes) { // any correction concerns files that were added later
+	if hasSameFiles && found.Members == nil && slices.Equal(found.Classes, x.Options.Classes) { // any correction concerns files that were added later
 		return nil
 	}
 	for _, warning := range warnings() {

@@ -126,12 +126,12 @@ def test_warns_if_arrays_of_images_and_masks_are_concatenated(tmp_path):
     assert (batch["image"].tolist(), batch["mask"].tolist()) == ([[0, 0]], [[1, 1]])
 
 
-def test_warns_if_class_indices_differ_between_zip_archives(tmp_path):
+def test_zip_archives_use_the_training_classes(tmp_path):
     for split, classes in {"train": "abc", "val": "ac", "test": "ab"}.items():
         write_archive(tmp_path / f"{split}.zip", *(f"{name}/0.png" for name in classes))
     for path, split in (tmp_path, "val"), (tmp_path / "val.zip", None):
-        with warns_once('label 1 is the class "c", but it is "b" in', "train.zip"):
-            assert Dataset(path, split=split).column("label").tolist() == [0, 1]
+        with does_not_warn():
+            assert Dataset(path, split=split).column("label").tolist() == [0, 2]
     with does_not_warn():
         assert Dataset(tmp_path, split="train").column("label").tolist() == [0, 1, 2]
         assert Dataset(tmp_path, split="test").column("label").tolist() == [0, 1]

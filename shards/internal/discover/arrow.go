@@ -24,7 +24,7 @@ func (d *Found) findShards(ctx context.Context, allSelected bool) error {
 	mayBeShard := func(f source.File) bool {
 		return f.Root == f.Name || strings.HasSuffix(f.Name, ".arrow") || strings.HasSuffix(f.Name, "state.json")
 	}
-	if !slices.ContainsFunc(d.Files, mayBeShard) || isHivePartitioned(d.Files) {
+	if !slices.ContainsFunc(d.Files, mayBeShard) || d.Files[0].IsMember() || isHivePartitioned(d.Files) {
 		return nil
 	}
 	// Check for pointers here, because local shards and their manifests are opened without package source.

@@ -22,8 +22,11 @@ const (
 )
 
 // haveSameContents compares two files, after decompressing them. After maxComparedPairs calls, it returns false without
-// reading.
+// reading. The members of an archive are never read, because its directory has their checksums.
 func (s *search) haveSameContents(ctx context.Context, pair filePair) bool {
+	if pair.copy.IsMember() {
+		return pair.copy.Size == pair.original.Size && pair.copy.Tag == pair.original.Tag
+	}
 	if s.comparedPairs == maxComparedPairs {
 		return false
 	}

@@ -31,6 +31,9 @@ func (s *search) newChoice(splits splitFiles, selected []source.File) format.Cho
 // all such errors in d.Doubts instead. Doubts about held-out data come first, because reading exactly the selected
 // files, as the errors of other doubts suggest, would then train on it.
 func (s *search) settleDoubts(d *Found) error {
+	if s.unpacking != nil {
+		s.adviseUnpacking(d)
+	}
 	doubts := s.doubts
 	s.doubts = nil
 	isOther := func(doubt format.Doubt) bool { return !doubt.MayBeHeldOut }

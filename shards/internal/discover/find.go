@@ -48,8 +48,9 @@ type Found struct {
 	// set.
 	Shards    []string
 	Format    *format.Format
-	Classes   []string // class names in label order; see format.Options
-	Required  []string // columns for which every row must have a file; see format.Options
+	Classes   []string             // class names in label order; see format.Options
+	Required  []string             // columns for which every row must have a file; see format.Options
+	Members   []format.MemberRange // the files to read in zip archives; see format.Options
 	Manifests manifest.Set
 	Unlisted  []Unlisted
 	// LegacyRowHints tells the user how to get the rows that shardfeed's first release read from this path. It is
@@ -186,7 +187,7 @@ func (s *search) splitsOfConfig(ctx context.Context, c config) (splitFiles, erro
 		return c.splits, nil
 	case s.isDir && s.Split == "" && s.common.Manifests.ByDir[root] != nil: // a manifest describes a single table
 		return whole, nil
-	case s.isDir && s.Split == "" && c.Dir == "" && !source.IsRemote(root):
+	case s.isDir && s.Split == "" && c.Dir == "" && !source.IsRemote(root) && s.unpacking == nil:
 		if names, err := listHuggingFaceShards(root); names != nil || err != nil {
 			return whole, err
 		}
@@ -203,6 +204,10 @@ func (s *search) findInConfig(ctx context.Context, c config, seen map[string]boo
 	chosen := c.files
 	if err == nil && s.Split != EveryFile {
 		chosen, err = s.selectSplits(ctx, splits)
+	}
+	var unknownSplit error
+	if err != nil && s.mayHaveSplitsInside(ctx, splits) {
+		chosen, unknownSplit, err = splits.concat(splits.names()), err, nil
 	}
 	chosen = filelist.ExcludeNames(chosen, seen)
 	if err != nil || len(seen) > 0 && !slices.ContainsFunc(chosen, isData) {
@@ -267,11 +272,14 @@ func (s *search) findInConfig(ctx context.Context, c config, seen map[string]boo
 		return nil, err
 	}
 	d.Counts = s.knownRowCounts(ctx, &d, f)
-	mayHaveMetadata := f.ArchiveClasses != nil || f.Folder && folder.HasMetadata(d.Files)
+	mayHaveMetadata := f.ZippedFolder || f.Folder && folder.HasMetadata(d.Files)
 	if mayHaveMetadata && s.SkipBad > 0 {
 		d.Required = slices.Sorted(slices.Values(s.Columns))
 	}
 	d.LegacyRowHints = s.legacyRowHints(f, allSelected)
+	if f.ZippedFolder {
+		return &d, s.selectMembers(ctx, &d, splits, unknownSplit)
+	}
 	if f.Folder {
 		s.assignClasses(ctx, &d, splits, c.Dir)
 	}
@@ -285,9 +293,6 @@ func (s *search) findInConfig(ctx context.Context, c config, seen map[string]boo
 			s.warnAndRecord(ctx, warning)
 		}
 		warnRawTextFile(ctx, d.Files[0])
-	}
-	if f.ArchiveClasses != nil {
-		s.warnIfArchiveClassesDiffer(ctx, &d, splits)
 	}
 	return &d, nil
 }

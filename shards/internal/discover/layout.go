@@ -69,7 +69,7 @@ type SplitError struct {
 func (e *SplitError) Error() string {
 	names, example := slices.Sorted(maps.Keys(e.Splits)), ""
 	if len(names) > 0 {
-		if p := cmp.Or(e.Splits["train"], e.Splits[names[0]]); len(p) < len(e.Path)+maxSuggestion {
+		if p := cmp.Or(e.Splits["train"], e.Splits[names[0]]); p != e.Path && len(p) < len(e.Path)+maxSuggestion {
 			example = fmt.Sprintf(", such as '%s', or choose one", p)
 		}
 	}

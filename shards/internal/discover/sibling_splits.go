@@ -57,7 +57,9 @@ func beginsWord(slot splitname.Slot) bool {
 func (s *search) trainingNames() []string {
 	parent, name := s.splitDir()
 	names := splitname.TrainingNames(name)
-	if s.isNamedLikeSplit() {
+	if len(s.files) > 0 && s.files[0].IsMember() { // selectMembers looks for the other archives
+		return nil
+	} else if s.isNamedLikeSplit() {
 		return slices.DeleteFunc(names, func(name string) bool { return !splitname.Has(name, "train") })
 	} else if source.IsRemote(parent) && !isCompoundHeldOut(name) {
 		return nil

@@ -65,7 +65,9 @@ func (s *search) reportUnread(ctx context.Context, found []*Found) {
 			endings = append(endings[:20], "others")
 		}
 		advice := "run shardfeed inspect to list them, or specify them in the path to read them"
-		if areNamed {
+		if s.unpacking != nil {
+			advice = "only media files are read from an archive, so unpack it to read the others"
+		} else if areNamed {
 			advice = "their names or extensions do not match the format of the other files; " +
 				"set Options.Format if all are text files of one format, or else rename them or open them separately"
 		}

@@ -75,7 +75,7 @@ func (c Choice) adviseExactFiles(d Doubt) string {
 // CacheKey returns the part of a cache key that depends on c. A reader raises the doubts about an archive's members, so
 // rows that were decoded with such a doubt settled must not be reused without that.
 func (c Choice) CacheKey(f *Format) string {
-	if hasMembers := f.Archive || f.ArchiveClasses != nil; !hasMembers {
+	if hasMembers := f.Archive || f.ZippedFolder; !hasMembers {
 		return ""
 	}
 	return fmt.Sprint(c.EveryFile, c.AllSplits)

@@ -66,9 +66,8 @@ type Format struct {
 	// Folder indicates that each file is one sample, whose directory determines its class. It requires OneGroup.
 	Folder bool
 
-	// ArchiveClasses returns the names of the class directories inside the archives, ordered by class index. It is
-	// nil for formats without class directories.
-	ArchiveClasses func(ctx context.Context, archives []source.File) ([]string, error)
+	// ZippedFolder indicates that the files are archives whose members form a Folder. See Options.Members.
+	ZippedFolder bool
 
 	// Archive indicates that each row is assembled from several archive members, so a null means that a member is
 	// missing.

@@ -53,6 +53,8 @@ type Options struct {
 	// Classes lists the classes of a folder dataset by class index, including those that occur only in other splits.
 	// If it is nil, the classes are derived from the files' directories.
 	Classes []string `json:"classes,omitempty"`
+	// Members selects the files to read in zip archives. If it is nil, all of their media files are read.
+	Members []MemberRange `json:"members,omitempty"`
 	// EveryIndex also reads the MDS indexes that were merged into a parent directory's index.
 	EveryIndex bool `json:"every_index,omitempty"`
 	// FileNames adds the FileName column to folder datasets.
@@ -116,6 +118,5 @@ func (f *Format) mayReadCSV(files []source.File) bool {
 	if f.Folder {
 		return slices.ContainsFunc(files, func(file source.File) bool { return strings.HasSuffix(file.Name, "metadata.csv") })
 	}
-	isArchivedFolder := f.ArchiveClasses != nil
-	return f.Takes&TakesCSV != 0 || isArchivedFolder
+	return f.Takes&TakesCSV != 0 || f.ZippedFolder
 }

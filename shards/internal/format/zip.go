@@ -34,3 +34,17 @@ func (f *File) OpenZip(ctx context.Context) (Zip, error) {
 	}
 	return Zip{z, r}, nil
 }
+
+// A MemberRange selects consecutive members of a zip archive. Indexes store it, so the order of folder.Archive.Members
+// must not change.
+type MemberRange struct {
+	Archive int `json:"archive"` // the archive's position among the dataset's files
+	First   int `json:"first"`   // the position of the first member in folder.Archive.Members
+	Count   int `json:"count"`
+	Depth   int `json:"depth"` // the number of directories in each member's path that precede its class directory
+}
+
+// Precedes reports whether next can be appended to r.
+func (r MemberRange) Precedes(next MemberRange) bool {
+	return r.Archive == next.Archive && r.First+r.Count == next.First && r.Depth == next.Depth
+}

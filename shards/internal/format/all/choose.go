@@ -21,6 +21,12 @@ import (
 // If opts.TokenType is set, files of unknown format are treated as token files. Headerless .npy files are treated as
 // token files even without that option, but opening them then fails.
 func Choose(ctx context.Context, files []source.File, opts format.Options) (*format.Format, []source.File, error) {
+	if len(files) > 0 && files[0].IsMember() {
+		if f, read := folder.DetectInArchive(files); f != nil {
+			return f, read, nil
+		}
+		return nil, nil, ErrUnknown
+	}
 	if opts.Format != "" {
 		return chooseExplicit(ctx, files, opts)
 	}

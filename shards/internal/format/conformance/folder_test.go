@@ -60,7 +60,6 @@ func TestReadMediaFolders(t *testing.T) {
 		"zip":                  {Files: []string{"a.zip", parttest.Zip("pets/dog/a.jpg", "D", "pets/cat/a.jpg", "C", "__MACOSX/a.jpg", "", "pets/x.xml", "")}, Want: "image=<C>|<D> label=0|1", WantMessage: "1 .xml"},
 		"zips without classes": {Files: []string{"0.zip", parttest.Zip("a.jpg", "A"), "1.zip", parttest.Zip("a.jpg", "B")}, Want: "image=<A>|<B>"},
 		"described zip":        {Files: []string{"a.zip", parttest.Zip("d/0.wav", "W", "d/metadata.csv", "file_name,n\n0.wav,3\n")}, Want: "audio=W n=3"},
-		"splits in a zip":      {Files: []string{"a.zip", parttest.Zip("train/a.jpg", "", "test/a.jpg", "")}, WantMessage: "splits (train and test)"},
 		"arrays in a zip":      {Files: []string{"a.zip", parttest.Zip("x.npy", parttest.NPY("'|u1'", "(1,)", "\x07"))}, Want: "x=7"},
 	})
 }

@@ -1,7 +1,7 @@
 package folder
 
 import (
-	"cmp"
+	"archive/zip"
 	"context"
 	"errors"
 	"fmt"
@@ -11,7 +11,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/shardfeed/shardfeed/internal/base/lazy"
+	"github.com/shardfeed/shardfeed/internal/files/clutter"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 	"github.com/shardfeed/shardfeed/shards/internal/format/array"
 	"github.com/shardfeed/shardfeed/shards/internal/source"
@@ -19,130 +19,83 @@ import (
 
 // Zips is the format for zip archives of images, audio or video. Archives without media files are read as .npz files.
 var Zips = &format.Format{
-	Name:           "zip",
-	Version:        Version,
-	ChecksVersion:  checksVersion + 1,
-	Suffixes:       []string{".zip"},
-	Open:           openZips,
-	ArchiveClasses: zipClasses,
-	OneGroup:       true,
-	FileNames:      true,
+	Name:          "zip",
+	Version:       Version,
+	ChecksVersion: checksVersion + 1,
+	Suffixes:      []string{".zip"},
+	Open:          openZips,
+	ZippedFolder:  true,
+	OneGroup:      true,
+	FileNames:     true,
 }
 
 // zipEntry identifies a file inside a zip archive.
 type zipEntry struct {
-	archive  *format.File
-	index    int
-	checksum uint32 // the CRC-32 of the contents
+	archive *format.File
+	index   int
 }
 
-var (
-	hiddenEntry = lazy.Regexp(`(^|/)(\.|__)`)
-	splitEntry  = lazy.Regexp(`(?i)(?:^|/)(train|test|val|dev)(?:ing|id|idation)?(?:[-_ 0-9][^/]*)?/`)
-)
-
 func openZips(ctx context.Context, set *format.Set) ([]format.Part, error) {
-	d, err := newZipFolder(ctx, set)
+	archives, err := ListArchives(ctx, set.Files)
 	if err != nil {
 		return nil, err
-	} else if d == nil {
+	}
+	d, err := newZipFolder(set, archives)
+	if err != nil {
+		return nil, err
+	} else if len(d.Files) == 0 {
 		return array.NPZ.Open(ctx, set)
 	}
 	parts, err := d.open(ctx)
-	for _, warning := range DoubtfulClasses(set.Files[0].Name, d.classes, d.Files) {
-		format.Warn(ctx, warning)
-	}
-	return parts, err
+	return remapLabels(parts, d.Classes), err
 }
 
-func zipClasses(ctx context.Context, archives []source.File) ([]string, error) {
-	d, err := newZipFolder(ctx, &format.Set{Files: archives})
-	if d == nil || d.isFlat || HasMetadata(d.Files) {
-		return nil, err
-	}
-	_, classes := d.assignClasses(format.FilterByName(d.Files, format.IsMediaFile))
-	return classes, nil
-}
-
-// newZipFolder lists the zip archives in set, and presents their entries as a single folder. It returns nil if they
-// contain no images, audio or video.
-func newZipFolder(ctx context.Context, set *format.Set) (*folder, error) {
+// newZipFolder presents the members of archives that set.Members selects as a single folder.
+func newZipFolder(set *format.Set, archives []*Archive) (*folder, error) {
 	inner := *set
-	inner.Refs = false
+	inner.Files, inner.Refs = nil, false
 	d := &folder{Set: &inner, zipEntries: map[string]zipEntry{}}
-	var all, skipped []source.File
-	for _, f := range set.Files {
-		files, hidden, err := d.listArchive(ctx, &format.File{File: f})
-		if err != nil {
-			return nil, err
+	if set.Members == nil {
+		d.addDefaultMembers(archives)
+	}
+	for _, r := range set.Members {
+		if min(r.Archive, r.First, r.Count) < 0 || r.Archive >= len(archives) || r.Count > len(archives[r.Archive].Members)-r.First {
+			return nil, fmt.Errorf("%s: the index refers to files that are not in the zip archives; build the index again", set.Files[0].Name)
 		}
-		all, skipped = append(all, files...), append(skipped, hidden...)
-	}
-	switch m := format.MainMediaType(all); {
-	case m == nil && format.FilterByName(all, array.NPY.HasSuffix) == nil:
-		return nil, explainMissingMedia(all, skipped)
-	case m == nil:
-		return nil, nil
-	case len(format.FilterByName(all, isMetadata)) > 0:
-		d.Files = format.FilterByName(all, func(name string) bool { return isMetadata(name) || format.MediaTypeOf(name) != nil })
-	default:
-		d.Files = addCaptionFiles(all, format.FilterByName(all, m.Matches))
-	}
-	warnAboutUnreadFiles(ctx, all, d.Files, "the zip archive is read as a dataset of media files; "+
-		"to read its other files, unzip it and pass their paths")
-	// The class directories start below the directory prefix that all files share.
-	common := path.Dir(d.Files[0].Below())
-	for _, f := range d.Files {
-		for common != "." && !strings.HasPrefix(f.Below(), common+"/") {
-			common = path.Dir(common)
+		a := archives[r.Archive]
+		for _, m := range a.Members[r.First:][:r.Count] {
+			d.addMember(a, m, r.Depth)
 		}
-	}
-	warnAboutPlaceholders(ctx, slices.Concat(all, skipped))
-	warnAboutUndecodedNames(ctx, all)
-	for i := range d.Files {
-		if common != "." {
-			d.Files[i].Root += "/" + common
-		}
-	}
-	if !HasMetadata(d.Files) { // otherwise only the listed files are read
-		d.warnIfUnpackedDiffers(ctx, skipped, common)
-		d.warnAboutSecondCopies(ctx)
 	}
 	d.isFlat = !slices.ContainsFunc(d.Files, func(f source.File) bool { return strings.Contains(f.Below(), "/") })
 	return d, nil
 }
 
-// listArchive lists the files in a zip archive as if it were a directory, and records them in d.zipEntries. It
-// returns hidden and auxiliary files separately.
-func (d *folder) listArchive(ctx context.Context, in *format.File) (files, skipped []source.File, err error) {
-	z, err := in.OpenZip(ctx)
-	if err != nil {
-		return nil, nil, err
+// addMember appends m to d.Files. Its Root is depth directories below the archive.
+func (d *folder) addMember(a *Archive, m Member, depth int) {
+	name, end := a.File.Name+"/"+m.Path, len(a.File.Name)
+	for range min(depth, strings.Count(m.Path, "/")) {
+		end += 1 + strings.IndexByte(name[end+1:], '/')
 	}
-	defer z.Close()
-	split := ""
-	for i, entry := range z.File {
-		name := path.Clean("/" + strings.ReplaceAll(entry.Name, `\`, "/"))
-		if !entry.Mode().IsRegular() {
-			continue
-		}
-		if hiddenEntry().MatchString(name) || format.IsAuxiliary(name) {
-			skipped = append(skipped, source.File{Name: in.Name + name, Root: in.Name})
-			continue
-		}
-		if m := splitEntry().FindStringSubmatch(name); m != nil {
-			split = cmp.Or(split, m[1])
-			if split != m[1] {
-				return nil, nil, in.Err(fmt.Errorf("the archive contains multiple splits (%s and %s); "+
-					"unzip it and open a single split", split, m[1]))
-			}
-		}
-		d.zipEntries[in.Name+name] = zipEntry{in, i, entry.CRC32}
-		files = append(files, source.File{Name: in.Name + name, Root: in.Name, Size: int64(min(entry.UncompressedSize64, format.MaxBlockBytes+1))})
+	d.zipEntries[name] = zipEntry{a.File, m.Index}
+	d.Files = append(d.Files, source.File{Name: name, Root: name[:end], Size: m.Size})
+}
+
+// DetectInArchive is like [DetectMedia], for the members of an archive. It includes their metadata files. Other data
+// cannot be read from an archive, so it never competes with the media files.
+func DetectInArchive(files []source.File) (*format.Format, []source.File) {
+	f, read := DetectMedia(files)
+	if f != nil && HasMetadata(files) {
+		read = format.FilterByName(files, func(name string) bool { return isMetadata(name) || format.IsMediaFile(name) })
 	}
-	slices.Reverse(files) // if several entries have the same name, the last one wins
-	slices.SortStableFunc(files, source.CompareNames)
-	return slices.CompactFunc(files, func(a, b source.File) bool { return a.Name == b.Name }), skipped, nil
+	return f, read
+}
+
+// Read returns the contents of m. It opens the archive for each call, so it suits only a few files.
+func (a *Archive) Read(ctx context.Context, m Member) ([]byte, error) {
+	open, content := zipCache{}, make([]byte, m.Size)
+	defer open.close()
+	return content, open.readEntry(ctx, zipEntry{a.File, m.Index}, content)
 }
 
 // extract copies the zip entry f into dir, and returns the extracted file as a one-element list.
@@ -181,7 +134,15 @@ func (a zipCache) readEntry(ctx context.Context, entry zipEntry, content []byte)
 		}
 		a[entry.archive] = z
 	}
-	file := a[entry.archive].File[entry.index]
+	entries := a[entry.archive].File
+	if entry.index >= len(entries) {
+		return errors.New("the zip archive has changed since it was listed; open the dataset again")
+	}
+	return readZipEntry(entries[entry.index], content)
+}
+
+// readZipEntry reads file into content, whose length must be the uncompressed size.
+func readZipEntry(file *zip.File, content []byte) error {
 	in, err := file.Open()
 	if file.Flags&1 != 0 {
 		err = errors.New("the zip entry is encrypted")
@@ -196,3 +157,5 @@ func (a zipCache) readEntry(ctx context.Context, entry zipEntry, content []byte)
 	_, err = io.Copy(io.Discard, in) // reading to EOF verifies the checksum
 	return err
 }
+
+func isClutter(f *source.File) bool { return clutter.Find(f.Below()).Kind != "" }

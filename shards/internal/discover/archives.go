@@ -1,0 +1,191 @@
+package discover
+
+// This file selects the members of zip archives, and numbers their classes. The archives of one split are searched as if
+// they had been unpacked into one directory (members.go).
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"maps"
+	"path"
+	"slices"
+	"strings"
+
+	"github.com/shardfeed/shardfeed/internal/base/fault"
+	"github.com/shardfeed/shardfeed/internal/files/splitname"
+	"github.com/shardfeed/shardfeed/shards/internal/discover/filelist"
+	"github.com/shardfeed/shardfeed/shards/internal/format"
+	"github.com/shardfeed/shardfeed/shards/internal/format/all"
+	"github.com/shardfeed/shardfeed/shards/internal/format/folder"
+	"github.com/shardfeed/shardfeed/shards/internal/source"
+)
+
+// mayHaveSplitsInside reports whether splits consists of zip archives that their own names do not divide.
+func (s *search) mayHaveSplitsInside(ctx context.Context, splits splitFiles) bool {
+	if len(splits) != 1 || s.Split == "" {
+		return false
+	}
+	f, _, err := all.Choose(ctx, splits[splits.names()[0]], s.Format)
+	return err == nil && f.ZippedFolder
+}
+
+// selectMembers sets d.Members and d.Classes for the zip archives in d.Files. splits contains the splits of the archives
+// themselves. unknownSplit is the error for Options.Split if it is none of them, and can only be inside the archives.
+func (s *search) selectMembers(ctx context.Context, d *Found, splits splitFiles, unknownSplit error) error {
+	archives, err := folder.ListArchives(ctx, d.Files)
+	if err != nil && s.Verifying && !fault.IsStorageFailure(err) {
+		return nil // verification reports the corrupt archive
+	} else if err != nil {
+		return fault.MarkUnreadable(fmt.Errorf("shards: %w", err))
+	}
+	isSplitByName := unknownSplit == nil && s.namesSelectSplit(splits)
+	var groups []*archiveGroup
+	for _, g := range s.groupArchives(archives, splits) {
+		if err := g.search(ctx, s, s.Split, isSplitByName, d.Choice); err != nil {
+			return err
+		} else if g.found != nil {
+			groups = append(groups, g)
+			d.Doubts = append(d.Doubts, g.found.Doubts...)
+			s.warnings = append(s.warnings, g.warnings...)
+		}
+	}
+	if groups == nil { // the archives may contain arrays
+		return unknownSplit
+	}
+	classes, err := s.numberArchiveClasses(ctx, groups, splits)
+	if err != nil {
+		return err
+	}
+	var members []format.MemberRange
+	for _, g := range groups {
+		members = g.appendRanges(members, archives)
+	}
+	slices.SortStableFunc(members, func(a, b format.MemberRange) int { return a.Archive - b.Archive })
+	isDefault, hasSameRows, err := folder.CompareWithDefault(archives, members, classes)
+	if !isDefault {
+		d.Members, d.Classes = members, classes
+	}
+	if !hasSameRows {
+		format.NoteCorrection(ctx, "a zip archive now has the same files, splits and class numbers as its unpacked directory")
+	}
+	return err
+}
+
+// namesSelectSplit reports whether the names of the archives in splits have answered Options.Split. They have not if the
+// archives are the training split only because nothing says otherwise.
+func (s *search) namesSelectSplit(splits splitFiles) bool {
+	saysTrain := func(f source.File) bool { return splitname.Has(path.Base(s.base)+"/"+s.relPath(f), "train") }
+	return len(splits) > 1 || keywords[s.Split] != "train" || slices.ContainsFunc(splits[splits.names()[0]], saysTrain)
+}
+
+// groupArchives divides archives by split. Those that belong to no split form the last group.
+func (s *search) groupArchives(archives []*folder.Archive, splits splitFiles) (groups []*archiveGroup) {
+	rest := slices.Clone(archives)
+	for _, name := range splits.names() {
+		g, inSplit := &archiveGroup{split: name}, filelist.AddNames(nil, splits[name])
+		rest = slices.DeleteFunc(rest, func(a *folder.Archive) bool {
+			if inSplit[a.File.Name] {
+				g.archives = append(g.archives, a)
+			}
+			return inSplit[a.File.Name]
+		})
+		groups = append(groups, g)
+	}
+	groups = append(groups, &archiveGroup{archives: rest})
+	return slices.DeleteFunc(groups, func(g *archiveGroup) bool { return len(g.archives) == 0 })
+}
+
+// numberArchiveClasses finds the class directories of groups, and returns the classes in label order.
+func (s *search) numberArchiveClasses(ctx context.Context, groups []*archiveGroup, splits splitFiles) ([]string, error) {
+	trainingSplit := splits.resolveName("train")
+	isTraining := func(g *archiveGroup) bool { return len(splits) > 1 && trainingSplit != "" && g.split == trainingSplit }
+	train, nonTrain, selected := map[string]bool{}, map[string]bool{}, map[string]bool{}
+	if i := slices.IndexFunc(groups, isTraining); i >= 0 {
+		groups[i].findClasses(nil, train)
+	} else if slices.ContainsFunc(groups, (*archiveGroup).mayHaveClasses) {
+		files, err := splits[trainingSplit], error(nil)
+		if len(splits) == 1 {
+			var siblings splitFiles
+			siblings, err = s.listSiblingArchives(ctx, true)
+			files = siblings.concat(siblings.names())
+		}
+		if err == nil {
+			err = s.addClassesOf(ctx, files, "train", nil, train)
+		}
+		if fault.IsStorageFailure(err) {
+			return nil, fmt.Errorf("shards: %s: cannot read the training split, which numbers the classes: %w", s.path, err)
+		} else if err != nil {
+			s.doubt(format.Doubt{
+				Cause:     fmt.Sprintf("%s: cannot read the training split, which numbers the classes: %v", s.path, err),
+				Advice:    "repair that archive, or move it away if it is unrelated",
+				InArchive: true,
+			})
+		}
+	}
+	for _, g := range groups {
+		g.findClasses(train, selected)
+	}
+	if classes := groups[0].found.Classes; classes != nil && len(groups) == 1 && (len(train) == 0 || isTraining(groups[0])) {
+		return classes, nil
+	} else if len(selected) == 0 {
+		return []string{}, nil
+	}
+	maps.Copy(nonTrain, selected)
+	// The classes that training lacks have the same labels in all other splits. runSearch reports a storage failure in
+	// those, and a corrupt one has no labels to agree with.
+	isNew := func(class string) bool { return !train[class] }
+	if len(train) > 0 && slices.ContainsFunc(slices.Collect(maps.Keys(selected)), isNew) {
+		heldOut := maps.Clone(splits)
+		if delete(heldOut, trainingSplit); len(splits) == 1 {
+			heldOut, _ = s.listSiblingArchives(ctx, false)
+		}
+		for name, files := range heldOut {
+			_ = s.addClassesOf(ctx, files, name, train, nonTrain)
+		}
+	}
+	return s.orderClasses(ctx, selected, train, nonTrain), nil
+}
+
+// addClassesOf adds to classes those of the archives among files, which form a split that may not be selected. known
+// contains the training classes.
+func (s *search) addClassesOf(ctx context.Context, files []source.File, split string, known, classes map[string]bool) error {
+	archives, err := folder.ListArchives(ctx, format.FilterByName(files, folder.Zips.HasSuffix))
+	if err != nil || len(archives) == 0 {
+		return err
+	}
+	quiet := &search{path: s.path, Options: Options{Verifying: true, Unread: func(string) {}}} // doubts about other splits don't matter
+	if s.Split == EveryFile {
+		split = EveryFile
+	}
+	g := &archiveGroup{archives: archives}
+	err = g.search(format.WithWarn(ctx, func(string) {}), quiet, split, true, format.Choice{})
+	if g.found != nil {
+		g.findClasses(known, classes)
+	}
+	return err
+}
+
+// listSiblingArchives returns the splits next to the dataset's path, such as train.zip next to test.zip, or train/ next to
+// test/images.zip. It lists either the training split, or the other held-out splits.
+func (s *search) listSiblingArchives(ctx context.Context, isTraining bool) (splitFiles, error) {
+	own := &search{path: s.path} // its last element names the split, even if it is a pattern
+	if parent, _ := own.splitDir(); len(own.trainingNames()) == 0 && !s.isDir && isSplitDirName(path.Base(parent)) {
+		own.path = parent
+	}
+	names := own.trainingNames()
+	if len(names) > 0 && !isTraining {
+		names = own.otherHeldOutNames()
+	}
+	found := splitFiles{}
+	for _, name := range names {
+		files, err := source.List(ctx, strings.TrimSuffix(own.siblingPath(name), "/"))
+		if err == nil {
+			found[name] = files
+		} else if !errors.Is(err, fs.ErrNotExist) && own.isNamedLikeSplit() { // otherwise the name is only a guess
+			return nil, err
+		}
+	}
+	return found, nil
+}
