@@ -85,8 +85,8 @@ type Options struct {
 	// detected. Compression is always detected. See docs/formats/files.md.
 	Format string
 	// Split selects a split, such as "train". "train+test" concatenates two splits, and "all" concatenates all.
-	// If Split is empty and a directory has several splits, Open returns a *[SplitError]. "*" reads every file,
-	// ignoring splits, dataset cards and table logs. See docs/formats/files.md.
+	// If Split is empty and a directory or pattern has several splits, Open returns a *[SplitError]. "*" reads every
+	// file, ignoring splits, dataset cards and table logs. See docs/formats/files.md.
 	Split string
 	// Config selects one of the configs (subsets) in the dataset card, README.md.
 	Config string

@@ -36,7 +36,7 @@ def random_table_paths(rng):
     return rng.choice(
         [
             [
-                f"data/{split}-{i:05}-of-00002{tail}"
+                f"data/{split}-{i:05}-of-{len(count):05}{tail}"
                 for tail in [rng.choice(["", "-ab12"])]
                 for split in {"train", *sharded}
                 for i in count

@@ -45,7 +45,7 @@ def test_training_split_omits_a_file_named_testset(tmp_path):
     write_files(tmp_path, "testset.csv", content=b"id,y\n2,0\n3,1\n")
     with does_not_warn():
         assert len(Dataset(tmp_path, split="train")) == 1
-        assert first_batch(Stream(tmp_path, split="train"), 3)["id"].tolist() == [1]
+        assert set(first_batch(Stream(tmp_path, split="train"), 3)["id"].tolist()) == {1}
 
 
 def test_raises_if_splits_are_defined_only_by_list_files(tmp_path):

@@ -203,7 +203,7 @@ func (s *search) findInConfig(ctx context.Context, c config, seen map[string]boo
 	splits, err := s.splitsOfConfig(ctx, c)
 	chosen := c.files
 	if err == nil && s.Split != EveryFile {
-		chosen, err = s.selectSplits(ctx, splits)
+		chosen, err = s.selectSplits(splits)
 	}
 	var unknownSplit error
 	if err != nil && s.mayHaveSplitsInside(ctx, splits) {

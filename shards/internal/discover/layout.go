@@ -224,8 +224,8 @@ func (s *search) noteOtherSelection(ctx context.Context, before, after splitFile
 	if s.Split == "" {
 		return // all files are read as before, or the dataset is refused
 	}
-	was, errBefore := s.selectSplits(ctx, before)
-	is, errAfter := s.selectSplits(ctx, after)
+	was, errBefore := s.selectSplits(before)
+	is, errAfter := s.selectSplits(after)
 	if errBefore != nil || errAfter != nil {
 		return
 	}
@@ -362,7 +362,7 @@ func (s *search) savedSplits(ctx context.Context, dir string) ([]string, error) 
 
 // selectSplits returns the files of the splits selected by Options.Split. It returns a SplitError if a directory or
 // pattern has several splits and none is selected.
-func (s *search) selectSplits(_ context.Context, splits splitFiles) ([]source.File, error) {
+func (s *search) selectSplits(splits splitFiles) ([]source.File, error) {
 	names := splits.names()
 	if s.Split != "" && (s.Split != allSplits || splits[allSplits] != nil) {
 		var chosen []string
