@@ -45,7 +45,7 @@ func TestSchemaDiffersBetweenFiles(t *testing.T) {
 		"declared object":        {"jsonl", `{"y": 1}`, `{"x": {"a":2}, "y": 3}`, typed("json"), `null {"a":2}`, ""},
 		"declared list":          {"jsonl", `{"y": 1}`, `{"x": [1,2], "y": 3}`, typed("json"), "null [1,2]", ""},
 		"lacking whole column":   {"jsonl", `{"x": 1, "y": 1}`, `{"y": 2}`, whole, "1 null", `b.jsonl is missing column "x"`},
-		"another table":          {"jsonl", `{"x": 1, "id": 1}`, `{"id": 2, "score": 3}`, whole, "", "Options.Columns"},
+		"another table":          {"jsonl", `{"x": 1, "id": 1}`, `{"id": 2, "score": 3}`, whole, "", "different tables"},
 		"lacking column":         {"jsonl", `{"x": 1, "y": 1}`, `{"x": 2}`, options{}, "", "Options.Columns"},
 		"lacking, not read":      {"jsonl", `{"x": 1, "y": 1}`, `{"x": 2}`, onlyX, "1 2", ""},
 		"lacking and read":       {"jsonl", `{"x": 1, "y": 1}`, `{"y": 2}`, onlyX, "", "Options.Types"},
@@ -94,7 +94,7 @@ func TestSchemaDiffersBetweenFiles(t *testing.T) {
 		"parquet: whole":        {"parquet", singleValueParquet[int8](t, `1`), singleValueParquet[float64](t, `0.1`), whole, "1 0.1", ""},
 		"parquet: named text":   {"parquet", singleValueParquet[int8](t, `1`), singleValueParquet[string](t, `"a"`), wholeX, "", `"x"`},
 		"parquet: whole text":   {"parquet", singleValueParquet[int8](t, `1`), singleValueParquet[string](t, `"a"`), whole, "1 a", ""},
-		"parquet: other column": {"parquet", singleValueParquet[int8](t, `1`), buildParquet[document](t, `{"id": 1}`, 9), whole, "", "Options.Columns"},
+		"parquet: other column": {"parquet", singleValueParquet[int8](t, `1`), buildParquet[document](t, `{"id": 1}`, 9), whole, "", "different tables"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			dir := writeFiles(t, "a."+c.ending, c.first, "b."+c.ending, c.later)
