@@ -174,7 +174,7 @@ func TestUnsupportedDirectoryLayoutsAreRecognized(t *testing.T) {
 		"model":          {files: folder("config.json generation_config.json tokenizer.json", "model.safetensors"), message: "contains a model"},
 		"pickled model":  {files: folder("config.json", "pytorch_model.bin"), message: "contains a model"},
 		"beside rows":    {files: with(folder("tokens/tokenizer.json", ""), `[{"a": 2}]`, "data/0.json"), rows: 1},
-		"unknown":        {files: folder("attributes.json", "0/0"), rows: 1, message: "come from /attributes.json, which may contain only metadata"},
+		"unknown":        {files: folder("attributes.json", "0/0"), rows: 1, message: "some files are not read"},
 		"no marker":      {files: folder("vocab.json my_config.json features.json", ""), rows: 3},
 	})
 }

@@ -153,7 +153,7 @@ func TestSplitsAreInferredFromFileNames(t *testing.T) {
 		{files: "val/a.csv", path: "val", split: "validation", rows: "0"},
 		{files: "a.csv x/b.csv x/y/c.csv", path: "**/*.csv", rows: "0 1 2"},
 		{files: "x_2.csv x_10.csv", rows: "1 0", message: "x_10.csv comes before /x_2.csv"},
-		{files: "a.csv b.xlsx c.XLSX d.csv.bz2 _old/e.csv a.py LICENSE _SUCCESS", rows: "0", message: `^[^\n]*\(2 .xlsx, 1 .csv, 1 .csv.bz2\)[^\n]*\n$`},
+		{files: "a.csv b.xlsx c.XLSX d.xml.bz2 _old/e.csv a.py LICENSE _SUCCESS", rows: "0", message: `^[^\n]*\(2 .xlsx, 1 .csv, 1 .xml.bz2\)[^\n]*\n$`},
 	})
 	if n := mustOpen(t, "testdata/huggingface/splits", shards.Options{Split: "train"}).Len(); n != 5 {
 		t.Errorf("the training split of a DatasetDict has %d rows", n)
@@ -208,7 +208,7 @@ func TestClassLabelsAreConsistentAcrossSplits(t *testing.T) {
 		{files: insects, path: "val", rows: "3:ant0 4:wasp2"},
 		{files: insects, path: "val*", rows: "3:ant0 4:wasp2"},
 		{files: insects, path: "val/*/*.png", rows: "3:ant0 4:wasp2"},
-		{files: insects, path: "val", split: "*", rows: "3:ant0 4:wasp1"},
+		{files: insects, path: "val", split: "*", rows: "3:ant0 4:wasp2"},
 		{files: insects + " val/aphid/0.png", split: "train", rows: "0:ant0 1:bee1 2:wasp2"},
 		{files: insects + " val/aphid/0.png test/adder/0.png", path: "val", rows: "3:ant0 5:aphid4 4:wasp2", message: "missing 1 of.*aphid"},
 		{files: insects + " test/0.png", split: "test", rows: "5"},

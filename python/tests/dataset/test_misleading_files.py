@@ -113,12 +113,12 @@ def test_ordinary_splits_are_selected_without_a_warning(tmp_path, layout):
         Dataset(tmp_path)
 
 
-def test_warns_if_arrays_of_images_and_masks_are_concatenated(tmp_path):
+def test_arrays_of_images_and_masks_are_not_concatenated(tmp_path):
     for value, name in enumerate(["image", "mask"]):
         (tmp_path / f"{name}s").mkdir()
         np.save(tmp_path / f"{name}s/scan_0.npy", np.full((1, 2), value))
-    with warns_once('"images" and "masks"', "image_0.npy and mask_0.npy"):
-        assert len(Dataset(tmp_path)) == 2
+    with pytest.raises(ValueError, match='"masks".*"images".*image_0.npy and mask_0.npy'):
+        Dataset(tmp_path)
     for name in "image", "mask":
         (tmp_path / f"{name}s/scan_0.npy").rename(tmp_path / f"{name}_0.npy")
     with does_not_warn():
@@ -138,7 +138,7 @@ def test_zip_archives_use_the_training_classes(tmp_path):
 
 
 @pytest.mark.parametrize("column", ["audio", "mask"])
-def test_missing_file_skips_row_only_if_column_is_requested(tmp_path, column):
+def test_missing_clip_or_mask_is_a_bad_row(tmp_path, column):
     if column == "audio":
         write_files(tmp_path, "0.wav", "2.wav", content=b"RIFF\x24\0\0\0WAVE" + bytes(32))
         rows = [{"file_name": f"{row}.wav", "id": row} for row in range(3)]
@@ -147,8 +147,10 @@ def test_missing_file_skips_row_only_if_column_is_requested(tmp_path, column):
         rows = [{"file_name": f"{row}.png", "mask_file_name": f"m{row}.png", "id": row} for row in range(3)]
     (tmp_path / "metadata.jsonl").write_text("\n".join(map(json.dumps, rows)))
     for _ in range(2):  # the second iteration reads both datasets from the cache
-        with pytest.warns(UserWarning, match=f'set skip_bad and add "{column}"'):
-            assert [row["id"] for row in Dataset(tmp_path, skip_bad=1)] == [0, 1, 2]
+        with pytest.raises((ValueError, OSError), match="cannot find.*skip_bad"):
+            Dataset(tmp_path)[0]
+        with pytest.warns(UserWarning, match="cannot find"):
+            assert [row["id"] for row in Dataset(tmp_path, skip_bad=1)] == [0, 2]
         with pytest.warns(UserWarning, match="cannot find"):
             data = Dataset(tmp_path, skip_bad=1, columns=[column, "id"])
             assert [row["id"] for row in data] == data.column("id").tolist() == [0, 2]
@@ -156,10 +158,10 @@ def test_missing_file_skips_row_only_if_column_is_requested(tmp_path, column):
 
 
 @pytest.mark.parametrize("layout", ["{kind}/train/{town}/0.png", "train/{town}/{kind}/0.png"])
-def test_warns_if_image_folder_contains_segmentation_masks(tmp_path, layout):
+def test_image_folder_with_segmentation_masks_raises(tmp_path, layout):
     write_files(tmp_path, *(layout.format(kind=kind, town=town) for kind in ("gtFine", "leftImg8bit") for town in "ab"))
-    with warns_once("gtFine", "mask_file_name"):
-        assert len(Dataset(tmp_path, split="train")) == 4
+    with pytest.raises(ValueError, match="gtFine.*mask_file_name"):
+        Dataset(tmp_path, split="train")
 
 
 def test_text_file_with_wrong_extension_suggests_txt(tmp_path):

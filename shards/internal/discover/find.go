@@ -289,9 +289,6 @@ func (s *search) findInConfig(ctx context.Context, c config, seen map[string]boo
 	s.doubtMasks(&d)
 	s.doubtOmittedFiles(&d, f, chosen)
 	if f.Folder {
-		for _, warning := range folder.DoubtfulClasses(s.path, d.Classes, d.Files) {
-			s.warnAndRecord(ctx, warning)
-		}
 		warnRawTextFile(ctx, d.Files[0])
 	}
 	return &d, nil

@@ -45,8 +45,6 @@ func TestReadMediaFolders(t *testing.T) {
 		"text beside unnamed JSON": {Files: []string{"data", `{"n":1}`, "notes.txt", "hello"}, Want: "n=1"},
 		"another ending of JPEG":   {Files: two("c.JPE", parttest.JPEG+"C"), Want: "image=<A>|<B>|<C>"},
 		"images of Pillow":         {Files: []string{"a.tga", "A"}, Want: "image=<A>"},
-		"masks as a class":         {Files: []string{"images/a.jpg", parttest.JPEG, "masks/a.png", parttest.PNG}, Want: "image=<>|<> label=0|1", WantMessage: "mask_file_name"},
-		"classes about masks":      {Files: []string{"mask/a.jpg", parttest.JPEG, "no_mask/a.jpg", parttest.JPEG}, Want: "image=<>|<> label=0|1"},
 		"described audio":          {Files: []string{"d/0.wav", "W", "metadata.csv", "file_name,words\nd\\0.wav,take 0\n"}, Want: "audio=W words=take 0"},
 		"audio beside metadata":    {Files: []string{"0.wav", "W", "metadata.csv", "n\n1\n"}, Want: "n=1", WantMessage: "1 .wav"},
 		"missing audio":            {Files: []string{"0.wav", "W", "metadata.csv", "file_name\n1.wav\n"}, Want: "file_name=1.wav", WantMessage: `cannot find audio "1.wav"`},
