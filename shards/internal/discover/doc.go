@@ -29,7 +29,8 @@
 // returns a [SplitError], because reading all files would train on the test set.
 //
 // A file that looks like data is never skipped silently. It is read, belongs to another split or config, or
-// is reported (unread.go). Warnings go to format.Warn.
+// is reported (unread.go), as a doubt if it is of the same kind as the data (omitted.go).
+// Warnings go to format.Warn.
 //
 // # Splits
 //
@@ -52,7 +53,7 @@
 //   - The outermost directory is the class, as in torchvision, and a dataset with one class still has labels.
 //     A class that is absent from the training split does not renumber the other classes (classes.go).
 //   - Reader settings in a card, such as sep, are ignored with a warning. .huggingface.yaml is not read.
-//   - Directories whose names begin with a single underscore are skipped, with a warning.
+//   - Directories whose names begin with a single underscore are skipped, with a warning. Beside classes, they are a doubt.
 //
 // Configs that match no files are ignored, so that a partial download can be opened.
 //
