@@ -30,9 +30,8 @@ func TestOpenSuggestsGlobPatternForLeRobotDataset(t *testing.T) {
 	delete(files, "meta/episodes.jsonl")
 	files["meta/tasks.parquet"] = encodeParquet(t, struct{ Task string }{"push"})
 	dir = writeFiles(t, t.TempDir(), files)
-	_, warnings, _ := readAllWithWarnings(t, dir, shards.Options{})
-	if !strings.Contains(fmt.Sprint(warnings), "'"+dir+"/data/**/*.parquet'") {
-		t.Errorf("warnings = %q, want a suggested pattern for data/", warnings)
+	if rows, _, err := readAllWithWarnings(t, dir, shards.Options{}); rows != 2 || err != nil {
+		t.Errorf("got %d rows and %v, want only the 2 rows in data/", rows, err)
 	}
 }
 

@@ -63,11 +63,10 @@
 // Package tablelog finds that log, which filters the listing before splits are inferred. A log that cannot be read or
 // applied is a doubt (tables.go), and so is a storage failure that may hide a log, card or marker (failures.go).
 //
-// foreign.go rejects a directory whose rows would all come from the metadata or chunks of another library,
-// such as Zarr, Lance, litdata, TFDS, LeRobot or a tokenizer. Other checks warn about likely duplicates
-// (copies.go, nested_copies.go, second_copies.go), files such as those in a recycle bin (clutter.go), data that DVC has not pulled (dvc.go),
-// unexpectedly empty files (empty.go), missing or stale shards with names such as
-// train-00001-of-00005 (numbering.go), and splits defined only in Megatron Energon metadata (energon.go).
+// foreign.go skips the metadata and chunks of another library, such as Zarr, Lance, litdata, TFDS, LeRobot or a
+// tokenizer, and rejects a directory that contains nothing else. Other checks raise a doubt (doubts.go) about copies
+// (copies.go), placeholders and data that DVC has not pulled (absent.go, dvc.go), unexpectedly empty files (empty.go),
+// unfinished results (results.go), and missing or stale shards with names such as train-00001-of-00005 (numbering.go).
 //
 // # Numbered shards
 //
@@ -77,6 +76,6 @@
 //     all recognized.
 //   - One series of files may be spread over several directories.
 //   - A shard counts as missing only if the path, or the pattern in the card, would have selected it. If
-//     shards 3 and 4 are absent, *.parquet causes a warning, but train-0000[0-2]-* doesn't.
-//   - An index repeats the warnings for the path that it was built from.
+//     shards 3 and 4 are absent, *.parquet is an error, but train-0000[0-2]-* isn't.
+//   - An index from an earlier release repeats the warnings that it has stored.
 package discover
