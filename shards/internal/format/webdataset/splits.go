@@ -132,7 +132,8 @@ func mixedSplitsDoubt(training, heldOut, what string) *format.Doubt {
 	return &format.Doubt{
 		Cause: fmt.Sprintf("the dataset's samples include both %q and %q, which seem to be different splits, "+
 			"but a split cannot be selected inside tar archives", training, heldOut),
-		Advice:       fmt.Sprintf("to read only the training data, unpack the archives and open the training %s, or open only the archives of that split", what),
+		Advice: "to read only the training data, unpack the archives and open the training " + what +
+			", or open only the archives of that split",
 		MayBeHeldOut: true,
 	}
 }
