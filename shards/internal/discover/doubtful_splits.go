@@ -260,7 +260,7 @@ func (s *search) doubtNamedFiles(g splitGuess, data dataListing) {
 		training = s.filesOfSplit(data, g.rule, "")
 	}
 	s.doubt(format.Doubt{
-		Cause:        fmt.Sprintf("%s: files such as %s would be read together with others whose names suggest the splits %q", s.path, g.unassigned[0], g.names),
+		Cause:        fmt.Sprintf("%s: files such as %s would be read together with names that suggest the splits %q", s.path, g.unassigned[0], g.names),
 		Files:        namesOf(named),
 		Advice:       s.adviseTrainingFiles(training),
 		MayBeHeldOut: true,
