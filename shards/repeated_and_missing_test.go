@@ -8,6 +8,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/shardfeed/shardfeed/internal/testsupport/testserver"
 	"github.com/shardfeed/shardfeed/shards"
 )
 
@@ -225,4 +226,19 @@ func TestAbsentFilesAreRefused(t *testing.T) {
 	refusalOf(t, inDirectory(t, tree{"a.csv": table, "2026.dvc": dvcFile("2026")}), shards.Options{SkipBad: 9}, "2026 is missing")
 	refusalOf(t, inDirectory(t, tree{"a.csv.dvc": dvcFile("a.csv")}), shards.Options{}, "run dvc pull")
 	expectRowCount(t, inDirectory(t, photos("cat").with(".paper.pdf.icloud", "x", "models.dvc", dvcFile("models"))), shards.Options{}, 2)
+}
+
+func TestKeysWithTwoSlashesAreRefused(t *testing.T) {
+	bucket := new(testserver.Bucket)
+	testserver.StartS3(t, bucket)
+	for _, key := range []string{"train/a.csv", "train//b.csv", "test/a.csv", "test//notes.pdf"} {
+		bucket.Put(key, []byte("key\n"+key+"\n"))
+	}
+	root := "s3://" + bucket.Name + "/"
+	message := refusalOf(t, root, shards.Options{Split: "train"}, "train//b.csv is skipped")
+	expectRowCount(t, quoted(t, `open '(.*?)' instead`, message), exactlyTheseFiles, 1)
+	expectRowCount(t, root, shards.Options{Split: "test"}, 1)
+	bucket.Delete("train//b.csv")
+	bucket.Put("train/b.csv", []byte("key\nrenamed\n"))
+	expectRowCount(t, root, shards.Options{Split: "train"}, 2)
 }

@@ -62,7 +62,7 @@ func TestListSkipsKeysWithEmptyPathSegments(t *testing.T) {
 			s.SetFault(fault)
 			said.Reset()
 			files, err := source.List(ctx, "s3://bkt/")
-			if err != nil || len(files) != 1 || !strings.Contains(said.String(), "3 objects are skipped, such as s3://bkt//lead") {
+			if err != nil || len(files) != 1 || !strings.Contains(said.String(), "(3 objects are skipped)") {
 				t.Errorf("the whole bucket: %v, %v, and the warnings %q", files, err, said)
 			}
 		}
