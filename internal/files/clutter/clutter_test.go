@@ -26,7 +26,9 @@ func TestEveryNameMatchesInAnyCaseAndPlace(t *testing.T) {
 }
 
 func TestOrdinaryNamesDoNotMatch(t *testing.T) {
-	for _, rel := range []string{"", ".", "trash/1.jpg", "recycle/1.jpg", "thumbs/up.jpg", "Icon.png", "a~1.jpg", "_MG_1.jpg", ".icloud", "readme/1.txt", "~/1.png"} {
+	for _, rel := range []string{
+		"", ".", "trash/1.jpg", "recycle/1.jpg", "thumbs/up.jpg", "Icon.png", "a~1.jpg", "_MG_1.jpg", ".icloud", "readme/1.txt", "~/1.png",
+	} {
 		if got := Find(rel); got != (Match{}) {
 			t.Errorf("Find(%q) = %+v, want no match", rel, got)
 		}
