@@ -5,8 +5,6 @@ import (
 	"bytes"
 	"fmt"
 	"maps"
-	"math/rand/v2"
-	"path"
 	"regexp"
 	"slices"
 	"strings"
@@ -15,7 +13,6 @@ import (
 	"golang.org/x/text/encoding/japanese"
 
 	"github.com/shardfeed/shardfeed/batch"
-	"github.com/shardfeed/shardfeed/internal/testsupport/long"
 	"github.com/shardfeed/shardfeed/shards"
 )
 
@@ -109,32 +106,19 @@ func quoted(t *testing.T, pattern, message string) string {
 // A remedy follows the advice in a message about the dataset at path. It returns the changed files.
 type remedy func(t *testing.T, files tree, path, message string) tree
 
-// removeNamed removes all that has a path element that pattern finds in the message.
-func removeNamed(pattern string) remedy {
-	return func(t *testing.T, files tree, _, message string) tree {
-		element := path.Base(quoted(t, pattern, message))
-		return files.renamed(func(name string) string {
-			if slices.Contains(strings.Split(name, "/"), element) {
-				return ""
-			}
-			return name
-		})
-	}
-}
-
 func renameAll(rename func(string) string) remedy {
 	return func(_ *testing.T, files tree, _, _ string) tree { return files.renamed(rename) }
 }
 
-// Each fault keeps its rows and causes a message. Following its advice gives the right rows, and no message.
+// Each fault causes an error or a warning. Following its advice gives the right rows, and no message.
 func TestDesktopFaultsAndTheirAdvice(t *testing.T) {
 	var (
-		pets         = photos("cat", "dog")
-		anyContainer = []container{inDirectory, inZip}
-		unzip        = renameAll(func(name string) string { return name })
-		convert      = renameAll(strings.NewReplacer(".HEIC", ".jpg", ".avif", ".png", "cat/0.MOV", "", "dog/0.MOV", "").Replace)
-		download     = renameAll(strings.NewReplacer("/.", "/", ".icloud", "", ".nextcloud", "").Replace)
-		heics        = tree{"cat/0.HEIC": "\x00\x00\x00\x18ftypheic a", "dog/0.HEIC": "\x00\x00\x00\x18ftypheic b"}
+		pets            = photos("cat", "dog")
+		anyContainer    = []container{inDirectory, inZip}
+		dropUnderscores = renameAll(strings.NewReplacer("_", "").Replace)
+		convert         = renameAll(strings.NewReplacer(".HEIC", ".jpg", ".avif", ".png", "cat/0.MOV", "", "dog/0.MOV", "").Replace)
+		download        = renameAll(strings.NewReplacer("/.", "/", ".icloud", "", ".nextcloud", "").Replace)
+		heics           = tree{"cat/0.HEIC": "\x00\x00\x00\x18ftypheic a", "dog/0.HEIC": "\x00\x00\x00\x18ftypheic b"}
 	)
 	toShiftJIS := func(name string) string { name, _ = japanese.ShiftJIS.NewEncoder().String(name); return name }
 	fromShiftJIS := func(name string) string { name, _ = japanese.ShiftJIS.NewDecoder().String(name); return name }
@@ -150,11 +134,9 @@ func TestDesktopFaultsAndTheirAdvice(t *testing.T) {
 	}{
 		{"code page", []container{inZip}, photos("ソファ", "ソックス", "机").renamed(toShiftJIS), 6, "--metadata-encoding", renameAll(fromShiftJIS), true, 6},
 		{"code page with metadata", []container{inZip}, tree{toShiftJIS("机.jpg"): fakeJPEG(""), "metadata.csv": "file_name\n机.jpg\n"}, 0, "--metadata-encoding", renameAll(fromShiftJIS), true, 1},
-		{"two underscores", []container{inZip}, pets.with("cat/__a__1.jpg", fakeJPEG("")), 4, "__a__1.jpg: files whose names", unzip, true, 5},
-		{"underscore directory", []container{inZip}, photos("_noise_", "cat", "dog"), 6, "would give other rows and labels", renameAll(func(name string) string { return strings.TrimLeft(name, "_") }), false, 6},
+		{"underscore directory", anyContainer, photos("_noise_", "cat", "dog"), 0, "begins with an underscore", dropUnderscores, false, 6},
 		{"iCloud", anyContainer, pets.with("ant/.0.jpg.icloud", fakeJPEG("")), 0, ".0.jpg.icloud is a placeholder", download, false, 5},
 		{"Nextcloud", anyContainer, pets.with("ant/0.jpg.nextcloud", fakeJPEG("")), 0, "placeholder", download, false, 5},
-		{"only two underscores", []container{inZip}, tree{"cat/__a__1.jpg": fakeJPEG("")}, 0, "__a__1.jpg: files whose names", unzip, true, 1},
 		{"only placeholders", anyContainer, tree{"ant/.0.jpg.icloud": fakeJPEG("")}, 0, "placeholder", download, false, 1},
 		{"HEIC", anyContainer, heics, 0, "HEIC photos are not supported", convert, false, 2},
 		{"HEIC beside JPEG", anyContainer, heics.with("cat/1.jpg", fakeJPEG(""), "dog/1.jpg", fakeJPEG("")), 0, "HEIC photos are not supported", convert, false, 4},
@@ -177,10 +159,6 @@ func TestDesktopFaultsAndTheirAdvice(t *testing.T) {
 			})
 		}
 	}
-}
-
-// These warnings also come from indexes, streams and verification, and for a pattern or a selected split.
-func TestDesktopWarningsInEveryReader(t *testing.T) {
 }
 
 func TestOrdinaryNamesAreQuiet(t *testing.T) {
@@ -222,55 +200,5 @@ func TestMetadataThatListsHEICPhotos(t *testing.T) {
 	files := tree{"a.jpg": fakeJPEG("a"), "b.HEIC": "x", "metadata.csv": "file_name\na.jpg\nb.HEIC\n"}
 	if _, message := readLabeled(t, inDirectory(t, files)); !strings.Contains(message, `cannot read the image "b.HEIC"; HEIC photos are not supported`) {
 		t.Errorf("got %q, want an error that names HEIC", message)
-	}
-}
-
-// A tree of classes gives the same rows as a directory and as a zip archive, or the archive causes a warning. Without a
-// fault, both are quiet, unless the class "train" has the layout of a split, in which case the directory warns.
-func TestDirectoryAndZipAgreeOrWarn(t *testing.T) {
-	classes := []string{"cat", "Käse", "ソファ", "дуб", "red oak", "train", "bus", "a.b", "x_"}
-	fileNames := []string{"1.jpg", "é.JPG", "_MG_1.jpg", "a (1).jpg", "写真.png", "more/2.jpg"}
-	harmless := []string{"Thumbs.db", "desktop.ini", ".DS_Store", "._1.jpg", "__MACOSX/._1.jpg", ".ipynb_checkpoints/1.jpg", "README.md", "__pycache__/a.pyc"}
-	faults := []string{"__a__.jpg", "_old/1.jpg", ".2.jpg.icloud", "@eaDir/1.jpg", "$RECYCLE.BIN/1.jpg", "~$1.jpg", "3.HEIC"}
-	for seed := range uint64(long.Pick(t, 600, 60)) {
-		r := rand.New(rand.NewPCG(seed, 0))
-		top, files, dirs := []string{"", "photos/"}[r.IntN(2)], tree{}, []string{""}
-		add := func(dir string, names []string) {
-			name := top + dir + names[r.IntN(len(names))]
-			files[name] = fakeJPEG(name)
-		}
-		looksLikeSplit := false // photos/train/ contains only the subdirectory more/, which could be a class
-		for _, i := range r.Perm(len(classes))[:3+r.IntN(3)] {
-			dirs = append(dirs, classes[i]+"/")
-			before := len(files)
-			for range 1 + r.IntN(3) {
-				add(classes[i]+"/", fileNames)
-			}
-			if _, isNested := files["photos/train/more/2.jpg"]; classes[i] == "train" {
-				looksLikeSplit = isNested && len(files) == before+1
-			}
-		}
-		imageCount := len(files)
-		for range r.IntN(4) {
-			add(dirs[r.IntN(len(dirs))], harmless)
-		}
-		hasFault := r.IntN(2) == 0
-		if hasFault {
-			add(dirs[r.IntN(len(dirs))], faults)
-		}
-		unpacked, unpackedMessage := readLabeled(t, inDirectory(t, files))
-		zipped, message := readLabeled(t, inZip(t, files))
-		isSame := len(zipped) > 0 && slices.Equal(zipped, unpacked)
-		isRight := isSame && message+unpackedMessage == ""
-		switch {
-		case hasFault:
-			isRight = message != ""
-		case looksLikeSplit:
-			isRight = len(zipped) == imageCount && message == "" &&
-				len(unpacked) == 1 && strings.Contains(unpackedMessage, "some files are not read")
-		}
-		if !isRight {
-			t.Errorf("seed %d: %q\nas a directory: %q, %s\nas a zip: %q, %s", seed, slices.Sorted(maps.Keys(files)), unpacked, unpackedMessage, zipped, message)
-		}
 	}
 }

@@ -82,6 +82,8 @@ func TestZipRowsInEveryReader(t *testing.T) {
 	var (
 		withSplits = tree{"a.zip": "d/train/ant/0.jpg d/train/cat/0.jpg d/test/cat/1.jpg"}
 		bySplit    = tree{"train.zip": "ant/0.jpg bee/0.jpg cat/0.jpg", "test.zip": "test/ant/1.jpg test/cat/1.jpg", "val.zip": "cat/2.jpg"}
+		mixedNames = "COCO_train2014_0.jpg COCO_val2014_1.jpg"
+		inShiftJIS = tree{"a.zip": shiftJIS("ソファ/0.jpg ソックス/0.jpg 机/0.jpg")}
 		nfd        = norm.NFD.String("é")
 	)
 	cache := t.TempDir()
@@ -98,7 +100,7 @@ func TestZipRowsInEveryReader(t *testing.T) {
 		{"parts", tree{"0.zip": "p/cat/0.jpg p/dog/0.jpg", "1.zip": "p/cat/0.jpg"}, "", "", "p/cat/0.jpg=0 p/cat/0.jpg=0 p/dog/0.jpg=1", false},
 		{"a class in each part", tree{"0.zip": "cat/0.jpg", "1.zip": "dog/0.jpg"}, "*.zip", "", "cat/0.jpg=0 dog/0.jpg=1", false},
 		{"a split's archive", tree{"train2017.zip": "train2017/0.jpg", "val2017.zip": "val2017/1.jpg"}, "", "val", "val2017/1.jpg", false},
-		{"old split names", tree{"train.zip": "COCO_train2014_0.jpg COCO_val2014_1.jpg"}, "train.zip", "train", "COCO_train2014_0.jpg COCO_val2014_1.jpg", false},
+		{"old split names", tree{"train.zip": mixedNames}, "train.zip", "train", mixedNames, false},
 		{"classes in train.zip", tree{"train.zip": "control/0.jpg test/0.jpg"}, "train.zip", "", "control/0.jpg=0 test/0.jpg=1", false},
 		{"backslashes", tree{"a.zip": "caf\x82\\0.jpg tea\\0.jpg"}, "a.zip", "", "caf\x82\\0.jpg=0 tea\\0.jpg=1", false},
 		{"training archive", bySplit, "", "train", "ant/0.jpg=0 bee/0.jpg=1 cat/0.jpg=2", false},
@@ -114,7 +116,7 @@ func TestZipRowsInEveryReader(t *testing.T) {
 		{"splits inside train.zip", tree{"train.zip": "train/0.jpg val/1.jpg", "test.zip": "2.jpg"}, "", "train", "train/0.jpg", true},
 		{"two underscores", tree{"a.zip": "cat/__7.jpg dog/0.jpg"}, "a.zip", "", "cat/__7.jpg=0 dog/0.jpg=1", true},
 		{"clutter", tree{"a.zip": "$RECYCLE.BIN/0.jpg p/cat/0.jpg p/cat/@eaDir/0.jpg p/dog/0.jpg"}, "a.zip", "", "p/cat/0.jpg=0 p/dog/0.jpg=1", true},
-		{"code page", tree{"a.zip": shiftJIS("ソファ/0.jpg ソックス/0.jpg 机/0.jpg")}, "a.zip", "", shiftJIS("ソックス/0.jpg=0 ソファ/0.jpg=1 机/0.jpg=2"), true},
+		{"code page", inShiftJIS, "a.zip", "", shiftJIS("ソックス/0.jpg=0 ソファ/0.jpg=1 机/0.jpg=2"), true},
 		{"link to a file", tree{"a.zip": "cat/0.jpg dog/1.jpg>../cat/0.jpg dog/2.jpg>1.jpg .x>/x"}, "a.zip", "", "cat/0.jpg=0 cat/0.jpg=1 cat/0.jpg=1", true},
 		{"link to a directory", tree{"a.zip": ".store/0.jpg cat/1.jpg cat/up>.. dog>.store"}, "a.zip", "", "cat/1.jpg=0 .store/0.jpg=1", true},
 	} {
@@ -185,7 +187,8 @@ func TestReleasedIndexOfZipKeepsItsRows(t *testing.T) {
 		t.Errorf("got %q, %v; want %q", got, err, want)
 	}
 	var problems []error
-	_, err := shards.VerifyWith("testdata/v0.12.0/zip.index", quietOptions(t, shards.Options{}), nil, func(p shards.Problem) { problems = append(problems, p.Err) })
+	report := func(p shards.Problem) { problems = append(problems, p.Err) }
+	_, err := shards.VerifyWith("testdata/v0.12.0/zip.index", quietOptions(t, shards.Options{}), nil, report)
 	if err != nil || !strings.Contains(fmt.Sprint(problems), "built again") {
 		t.Errorf("verification: got %v, %v; want the advice to build the index again", problems, err)
 	}
