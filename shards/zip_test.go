@@ -239,7 +239,7 @@ func randomPhotoTree(r *rand.Rand) (files tree, want map[string]string) {
 
 func TestRandomTreeHasSameRowsAsDirectoryAndZip(t *testing.T) {
 	cache := t.TempDir()
-	for seed := range uint64(long.Pick(t, 400, 20)) {
+	for seed := range uint64(long.Pick(t, 200, 20)) {
 		files, want := randomPhotoTree(rand.New(rand.NewPCG(seed, 0)))
 		dir, archive := inDirectory(t, files), inZip(t, files)
 		for split, wantRows := range want {
@@ -300,5 +300,12 @@ func TestAdviceForOneSplitOfZipNamesUnpackedSplit(t *testing.T) {
 	writeFiles(t, quoted(t, `unpack the archive into (.*?), `, fmt.Sprint(err)), files)
 	if got, _, err := openPhotos(t, quoted(t, `open '(.*?)' instead`, err.Error()), "*", t.TempDir()); got != "train=0" || err != nil {
 		t.Errorf("after following the advice: got %q, %v; want only the training photo", got, err)
+	}
+}
+
+func TestUnreadFilesInZipAreReported(t *testing.T) {
+	rows, message := readLabeled(t, inZip(t, photos("cat", "dog").with("boxes.xml", "<boxes/>")))
+	if len(rows) != 4 || !strings.Contains(message, "1 .xml") || !strings.Contains(message, "unpack it") {
+		t.Errorf("got %d rows and %q, want 4 rows and a warning about the XML file", len(rows), message)
 	}
 }

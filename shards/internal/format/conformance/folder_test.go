@@ -55,7 +55,7 @@ func TestReadMediaFolders(t *testing.T) {
 			Files: []string{"0.wav", "W", "metadata.jsonl", `{"file_names":["0.wav"],"q":{"file_name":"0.wav"},"turns":[{"a_file_name":"0.wav","n":9007199254740993}]}`},
 			Want:  `audios=["Vw=="] q.audio=W turns=[{"a":"Vw==","n":9007199254740993}]`,
 		},
-		"zip":                  {Files: []string{"a.zip", parttest.Zip("pets/dog/a.jpg", "D", "pets/cat/a.jpg", "C", "__MACOSX/a.jpg", "", "pets/x.xml", "")}, Want: "image=<C>|<D> label=0|1", WantMessage: "1 .xml"},
+		"zip":                  {Files: []string{"a.zip", parttest.Zip("pets/dog/a.jpg", "D", "pets/cat/a.jpg", "C", "__MACOSX/a.jpg", "")}, Want: "image=<C>|<D> label=0|1"},
 		"zips without classes": {Files: []string{"0.zip", parttest.Zip("a.jpg", "A"), "1.zip", parttest.Zip("a.jpg", "B")}, Want: "image=<A>|<B>"},
 		"described zip":        {Files: []string{"a.zip", parttest.Zip("d/0.wav", "W", "d/metadata.csv", "file_name,n\n0.wav,3\n")}, Want: "audio=W n=3"},
 		"arrays in a zip":      {Files: []string{"a.zip", parttest.Zip("x.npy", parttest.NPY("'|u1'", "(1,)", "\x07"))}, Want: "x=7"},
