@@ -320,7 +320,7 @@ func trimToClassDirs(relPaths []string, split string, hasSiblings bool, known ma
 	if len(relPaths) == 0 || hasSubdirs {
 		return trimCommonDirs(trimmed, known)
 	}
-	parentIsClass := len(parents) > 1 || known[path.Base(path.Dir(path.Dir(relPaths[0])))]
+	parentIsClass := len(parents) > 1 || hasInAnyForm(known, path.Base(path.Dir(path.Dir(relPaths[0]))))
 	if parentIsClass || topicsDiffer(relPaths) {
 		return trimCommonDirs(relPaths, known) // cat/train and dog/train, or toy_train and steam_train
 	}
@@ -339,7 +339,7 @@ func topicsDiffer(relPaths []string) bool {
 func trimCommonDirs(relPaths []string, known map[string]bool) []string {
 	common, at := filelist.CommonDir(relPaths), 0
 	for name := range strings.SplitSeq(common, "/") {
-		if name == "" || known[name] {
+		if name == "" || hasInAnyForm(known, name) {
 			break
 		}
 		at += len(name) + 1
@@ -352,4 +352,9 @@ func trimCommonDirs(relPaths []string, known map[string]bool) []string {
 		}
 	}
 	return trimmed
+}
+
+// hasInAnyForm reports whether classes contains name, in composed or decomposed Unicode form.
+func hasInAnyForm(classes map[string]bool, name string) bool {
+	return classes[name] || classes[norm.NFC.String(name)] || classes[norm.NFD.String(name)]
 }

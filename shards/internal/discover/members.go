@@ -9,8 +9,6 @@ import (
 	"strconv"
 	"strings"
 
-	"golang.org/x/text/unicode/norm"
-
 	"github.com/shardfeed/shardfeed/internal/base/fault"
 	"github.com/shardfeed/shardfeed/internal/files/clutter"
 	"github.com/shardfeed/shardfeed/shards/internal/discover/filelist"
@@ -186,7 +184,7 @@ func (g *archiveGroup) findClasses(known, classes map[string]bool) {
 	if !g.hasOthers && !slices.ContainsFunc(samples, func(f source.File) bool { return f.Root != root }) {
 		wrapper := g.root
 		for name := range strings.SplitSeq(filelist.CommonDir(namesOf(samples))[len(g.root)+1:], "/") {
-			if name == "" || known[norm.NFC.String(name)] || known[norm.NFD.String(name)] {
+			if name == "" || hasInAnyForm(known, name) {
 				break
 			}
 			wrapper += "/" + name
