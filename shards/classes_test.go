@@ -173,6 +173,8 @@ func TestClassWithUnderscoreIsNotDropped(t *testing.T) {
 	renamed := inDirectory(t, files.renamed(strings.NewReplacer("_", "").Replace))
 	checkClasses(t, renamed, shards.Options{}, classResult{6, "cat=0 dog=1 unknown=2", false})
 	checkClasses(t, dir+"/train", shards.Options{Split: "*"}, classResult{4, "cat=0 dog=1", false})
+	classError(t, inDirectory(t, photos("__background__", "cat", "dog")), shards.Options{}, `"__background__" lies beside the classes`)
+	checkClasses(t, inDirectory(t, photos("__MACOSX/cat", "cat", "dog")), shards.Options{}, classResult{4, "cat=0 dog=1", false})
 }
 
 func TestDataThatWouldBeOmittedIsAnError(t *testing.T) {

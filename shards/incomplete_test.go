@@ -3,16 +3,12 @@ package shards_test
 import (
 	"archive/tar"
 	"bytes"
-	"errors"
 	"fmt"
-	"os"
-	"path/filepath"
 	"strings"
 	"testing"
 
 	"github.com/shardfeed/shardfeed/internal/testsupport/long"
 	"github.com/shardfeed/shardfeed/shards"
-	"github.com/shardfeed/shardfeed/shards/internal/index"
 )
 
 func TestConsistentShardNumbersAreAccepted(t *testing.T) {
@@ -87,34 +83,4 @@ func TestShardSubsetInDatasetCardCausesNoWarning(t *testing.T) {
 	files := filesWithContent(t, twoLines, "a-0-of-3.jsonl a-1-of-3.jsonl")
 	files["README.md"] = "---\nconfigs:\n- config_name: default\n  data_files: a-[01]-*\n---\n"
 	checkWarning(t, writeFiles(t, t.TempDir(), files), shards.Options{}, 4, "")
-}
-
-// Indexes written by v0.6.0 store neither warnings about numbered shards nor the pattern that selected the files.
-// Opening one must still warn about a missing shard, but not about a deliberately selected subset.
-func TestMissingShardIsReportedWithOldIndex(t *testing.T) {
-	files := filesWithContent(t, twoLines, "gap/a-0-of-3.jsonl gap/a-1-of-3.jsonl card/a-0-of-3.jsonl card/a-1-of-3.jsonl card/a-2-of-3.jsonl")
-	files["card/README.md"] = "---\nconfigs:\n- config_name: default\n  data_files: a-[01]-*\n---\n"
-	dir := writeFiles(t, t.TempDir(), files)
-	for pattern, want := range map[string]int{"gap": 1, "gap/a-[01]-*": 0, "card": 0} {
-		file := filepath.Join(t.TempDir(), "data.index")
-		opts := shards.IndexOptions{Options: shards.Options{Cache: t.TempDir(), Warn: func(string) {}}}
-		if pattern == "gap" {
-			opts.Split = "*"
-		}
-		if _, err := shards.WriteIndex(filepath.Join(dir, pattern), file, opts); err != nil {
-			t.Fatal(err)
-		}
-		x, err := index.ReadFile(file)
-		if err != nil {
-			t.Fatal(err)
-		}
-		x.Numbering = nil
-		content, err := x.Encode()
-		if err = errors.Join(err, os.WriteFile(file, content, 0o666)); err != nil {
-			t.Fatal(err)
-		}
-		if rows, warnings, err := readAllWithWarnings(t, file, shards.Options{}); err != nil || rows != 4 || len(warnings) != want {
-			t.Errorf("%q: got %d rows, %q and %v; want 4 rows and %d warnings", pattern, rows, warnings, err, want)
-		}
-	}
 }

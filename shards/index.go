@@ -119,7 +119,6 @@ func WriteIndex(path, file string, opts IndexOptions) (complete bool, err error)
 	inheritTrainingCategories(r.Categories, path, o)
 	job.Format = found.Format
 	job.Files = found.Files
-	job.Numbering, job.FileWarnings = found.Numbering, found.Warnings
 	job.Options = retypedCacheOptions(found, o, r)
 	if found.Shards != nil {
 		t, err := configureArrowJob(o.Context, &job, found)

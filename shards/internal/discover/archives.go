@@ -48,7 +48,6 @@ func (s *search) selectMembers(ctx context.Context, d *Found, splits splitFiles,
 		} else if g.found != nil {
 			groups = append(groups, g)
 			d.Doubts = append(d.Doubts, g.found.Doubts...)
-			s.warnings = append(s.warnings, g.warnings...)
 		}
 	}
 	if groups == nil { // the archives may contain arrays

@@ -219,8 +219,7 @@ func (s *search) selectConfig(configs []config) (config, error) {
 		return config{}, fault.Optionf("shards: dataset %s has no config %q with data files; set Options.Config to one of %s",
 			s.path, s.Config, list)
 	}
-	return config{}, fault.Optionf("shards: dataset %s has multiple configs %s; "+
-		"choose one with Options.Config, or set Options.Split to %q to read every file", s.path, list, EveryFile)
+	return config{}, fault.Optionf("shards: dataset %s has multiple configs %s; choose one with Options.Config", s.path, list)
 }
 
 // warnIgnoredSettings warns about settings in c that are not supported, and about splits that match no files.

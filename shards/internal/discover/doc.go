@@ -55,7 +55,7 @@
 //   - The outermost directory is the class, as in torchvision, and a dataset with one class still has labels.
 //     A class that is absent from the training split does not renumber the other classes (classes.go).
 //   - Reader settings in a card, such as sep, are ignored with a warning. .huggingface.yaml is not read.
-//   - Directories whose names begin with a single underscore are skipped, with a warning. Beside classes, they are a doubt.
+//   - Directories whose names begin with an underscore are skipped, with a warning. Beside classes, they are a doubt.
 //
 // Configs that match no files are ignored, so that a partial download can be opened.
 //

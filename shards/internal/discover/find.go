@@ -70,10 +70,6 @@ type Found struct {
 	Choice format.Choice
 	// Doubts contains the errors for which the files would be refused. It is set only if Options.Verifying is.
 	Doubts []error
-	// Numbering is empty, but not nil, if the shards are numbered. An index stores it, to show that they were checked.
-	Numbering []string
-	// Warnings contains the other warnings about the choice of files that an index must repeat.
-	Warnings []string
 }
 
 // Lost describes a file that was expected in a listing but does not exist.
@@ -115,11 +111,6 @@ func runSearch(ctx context.Context, name string, opts Options, allConfigs bool) 
 		return nil, nil, fmt.Errorf("%w (this may be due to an earlier error: %w)", err, unreported[0])
 	case len(all) > 0:
 		err = s.reportFailures(ctx, all[0], unreported)
-	}
-	for _, d := range all {
-		if d.Index == nil {
-			d.Warnings = s.warnings
-		}
 	}
 	return s, all, err
 }
@@ -257,9 +248,7 @@ func (s *search) findInConfig(ctx context.Context, c config, seen map[string]boo
 	s.noteSkippedClutter(ctx, c, f, d.Files)
 	s.checkAbsentFiles(c, f, d.Files)
 	s.checkUnfinishedJobs(ctx, d.Files)
-	if areNumbered := s.checkNumbering(c, f, d.Files); areNumbered {
-		d.Numbering = []string{}
-	}
+	s.checkNumbering(c, f, d.Files)
 	if !s.Verifying {
 		s.checkEmptyFiles(&d, f)
 	} else {
@@ -276,7 +265,7 @@ func (s *search) findInConfig(ctx context.Context, c config, seen map[string]boo
 	if mayHaveMetadata && s.SkipBad > 0 {
 		d.Required = slices.Sorted(slices.Values(s.Columns))
 	}
-	d.LegacyRowHints = s.legacyRowHints(f, allSelected)
+	d.LegacyRowHints = s.legacyRowHints(f, allSelected, d.Choice.HasLog)
 	if f.ZippedFolder {
 		return &d, s.selectMembers(ctx, &d, splits, unknownSplit)
 	}
@@ -308,12 +297,12 @@ func (s *search) updateUnread(c config, splits splitFiles, selected, read []sour
 
 // legacyRowHints returns advice on how to get the rows that shardfeed's first release read from this path, or nil if
 // the rows are the same. allSelected indicates that no file was excluded by a split or config.
-func (s *search) legacyRowHints(f *format.Format, allSelected bool) (hints []string) {
+func (s *search) legacyRowHints(f *format.Format, allSelected, hasLog bool) (hints []string) {
 	if strings.Contains(s.pattern, "**") {
 		hints = append(hints, fmt.Sprintf("open '%s'", strings.ReplaceAll(s.path, "**", "*")))
 	}
 	mayOmitFiles := !allSelected || s.Split != "" || f.HasManifest
-	if s.Split != EveryFile && mayOmitFiles {
+	if s.Split != EveryFile && mayOmitFiles && !hasLog {
 		way := fmt.Sprintf("set Options.Split to %q", EveryFile)
 		if s.Config != "" {
 			way += " without Options.Config"

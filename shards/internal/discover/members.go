@@ -26,10 +26,9 @@ type archiveGroup struct {
 	archives []*folder.Archive
 
 	// The following fields are set by search.
-	root      string   // the name of the directory
-	found     *Found   // the selected members, or nil if the archives contain no media files
-	hasOthers bool     // whether there are samples in splits that are not selected
-	warnings  []string // see warnAndRecord
+	root      string // the name of the directory
+	found     *Found // the selected members, or nil if the archives contain no media files
+	hasOthers bool   // whether there are samples in splits that are not selected
 }
 
 // An unpacking describes the directory that the advice about an archive's members refers to.
@@ -60,7 +59,7 @@ func (g *archiveGroup) search(ctx context.Context, outer *search, split string, 
 		if err != nil {
 			return err
 		}
-		g.found, g.warnings = found[0], s.warnings
+		g.found = found[0]
 		for _, message := range warnings() {
 			if _, isCorrection := format.CutCorrection(message); !isCorrection { // selectMembers compares the rows itself
 				format.Warn(ctx, message)

@@ -2,10 +2,7 @@ package discover
 
 import (
 	"cmp"
-	"context"
-	"errors"
 	"fmt"
-	"io/fs"
 	"maps"
 	"path"
 	"slices"
@@ -16,8 +13,6 @@ import (
 
 	"github.com/shardfeed/shardfeed/internal/base/lazy"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
-	"github.com/shardfeed/shardfeed/shards/internal/format/all"
-	"github.com/shardfeed/shardfeed/shards/internal/index"
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
@@ -348,9 +343,8 @@ func (c numberingCheck) isCompleteAcrossDirs(shard numberedShard) bool {
 	return len(pool) == 0 || len(pool) == shard.total && pool.isComplete() // a pool is empty if all its series were complete
 }
 
-// checkNumbering raises a doubt for each sign of missing or stale shards among the selected files of config c. It
-// reports whether there are numbered shards.
-func (s *search) checkNumbering(c config, f *format.Format, selected []source.File) (areNumbered bool) {
+// checkNumbering raises a doubt for each sign of missing or stale shards among the selected files of config c.
+func (s *search) checkNumbering(c config, f *format.Format, selected []source.File) {
 	inPath := sync.OnceValue(s.pathMatchers)
 	inCard := sync.OnceValue(c.splitMatchers)
 	matcherFor := func(sibling *source.File) matcher {
@@ -372,7 +366,6 @@ func (s *search) checkNumbering(c config, f *format.Format, selected []source.Fi
 			s.doubt(format.Doubt{Cause: fault.subject + ": the dataset is incomplete: " + fault.evidence, Advice: fault.advice})
 		}
 	}
-	return faults != nil
 }
 
 // matcher reports whether a file name is selected.
@@ -425,72 +418,4 @@ func (c config) splitMatchers() (matchers []matcher) {
 		matchers = append(matchers, func(rel string) bool { return literals[rel] || anyMatches(globs, rel) })
 	}
 	return matchers
-}
-
-// indexNumberingWarnings returns warnings about missing or stale numbered shards in the index x, with advice to
-// rebuild it.
-func indexNumberingWarnings(ctx context.Context, x *index.Index) (warnings []string) {
-	stored := x.Numbering
-	if stored == nil {
-		stored = checkLegacyIndexNumbering(ctx, x)
-	}
-	for _, warning := range stored {
-		warnings = append(warnings, warning+", and then create the index again")
-	}
-	return warnings
-}
-
-// checkLegacyIndexNumbering computes the shard numbering warnings for an older index, which stores neither the
-// warnings nor the user's pattern. A gap is reported only if a whole directory was indexed and the first missing
-// shard does not exist there. If it does exist, a dataset card excluded it on purpose.
-func checkLegacyIndexNumbering(ctx context.Context, x *index.Index) []string {
-	var files []source.File
-	for i, name := range x.Files.Names[:x.NumListed()] {
-		if _, ok := parseShard(&source.File{Name: name}); !ok {
-			continue
-		}
-		f := source.File{Name: x.Located.Dir() + name, Root: x.Located.Dir()}
-		if x.Files.Depths[i] == 0 {
-			f.Root = f.Name
-		}
-		files = append(files, f)
-	}
-	matcherFor := func(sibling *source.File) matcher {
-		if sibling.Root == sibling.Name || x.Options.Config != "" {
-			return nil
-		}
-		var check sync.Once
-		var isMissing bool
-		return func(name string) bool {
-			check.Do(func() {
-				_, err := source.List(ctx, name) // runSearch reports a storage failure
-				isMissing = errors.Is(err, fs.ErrNotExist)
-			})
-			return isMissing
-		}
-	}
-	var warnings []string
-	for _, fault := range newNumberingCheck(files, matcherFor).faults(all.Lookup(x.Format), files) {
-		describe := format.RepeatedRowsWarning
-		if fault.isGap {
-			describe = format.MissingRowsWarning
-		}
-		warnings = append(warnings, describe(fault.subject, fault.evidence, fault.advice))
-	}
-	return warnings
-}
-
-// emitNumberingWarnings emits warnings about numbered shards. It stops after maxListed warnings, unless the dataset
-// is being verified.
-func (s *search) emitNumberingWarnings(ctx context.Context, warnings []string) {
-	for i, warning := range warnings {
-		more := len(warnings) - i - 1
-		isLastShown := !s.Verifying && i == maxListed-1
-		if isLastShown && more > 0 {
-			format.Warn(ctx, fmt.Sprintf("%s (%d more warnings about numbered shards are not shown; "+
-				"run shardfeed verify to list them all)", warning, more))
-			return
-		}
-		format.Warn(ctx, warning)
-	}
 }

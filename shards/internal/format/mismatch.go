@@ -6,13 +6,9 @@ import (
 	"strings"
 )
 
-// Every warning that makes shards.Verify fail has one of these phrases after the file name. The phrases must not
-// change, because the cache and indexes store warnings as text.
-const (
-	mismatchPhrase     = ": it doesn't agree with "
-	missingRowsPhrase  = ": rows may be missing: "
-	repeatedRowsPhrase = ": rows may be stale or repeated: "
-)
+// mismatchPhrase follows the file name in every warning that makes shards.Verify fail. It must not change, because the
+// cache and indexes store warnings as text.
+const mismatchPhrase = ": it doesn't agree with "
 
 // WarnMismatch warns that file is inconsistent with the header or index named by metadata. The file's rows are still
 // read, because saved states rely on them, but shards.Verify counts the file as bad.
@@ -31,25 +27,8 @@ func CompareSize(ctx context.Context, file string, size int64, metadata string, 
 	}
 }
 
-// MissingRowsWarning formats a warning that a file, or a series of files, appears to be incomplete. The warning makes
-// shards.Verify fail.
-func MissingRowsWarning(file, evidence, advice string) string {
-	return file + missingRowsPhrase + evidence + "; " + advice
-}
-
-// RepeatedRowsWarning formats a warning that the dataset appears to include stale or duplicate files. The warning
-// makes shards.Verify fail.
-func RepeatedRowsWarning(file, evidence, advice string) string {
-	return file + repeatedRowsPhrase + evidence + "; " + advice
-}
-
-// ParseMismatch extracts the file name from a warning created by WarnMismatch, MissingRowsWarning or
-// RepeatedRowsWarning. ok is false for any other warning.
+// ParseMismatch extracts the file name from a warning created by WarnMismatch. ok is false for any other warning.
 func ParseMismatch(warning string) (file string, ok bool) {
-	for _, phrase := range []string{mismatchPhrase, missingRowsPhrase, repeatedRowsPhrase} {
-		if file, _, ok := strings.Cut(warning, phrase); ok {
-			return file, true
-		}
-	}
-	return "", false
+	file, _, ok = strings.Cut(warning, mismatchPhrase)
+	return file, ok
 }

@@ -42,12 +42,9 @@ type Index struct {
 	Flat      View             `json:"flat"`               // nested columns flattened, for batches
 	Whole     *View            `json:"whole,omitempty"`    // nested columns intact, for Python rows; nil if equal to Flat
 	Warnings  []string         `json:"warnings,omitempty"` // emitted again whenever the index is opened
-	// Numbering contains warnings about shards with names such as train-00001-of-00005, which are also emitted on
-	// open. It is empty if the numbering is consistent. It is nil if there are no numbered shards, and in indexes
-	// written by v0.6.0 or earlier.
-	Numbering []string `json:"numbering,omitzero"`
-	// FileWarnings contains the other warnings about the choice of files, such as stale files of a Delta table. They
-	// are also emitted on open. Indexes written by v0.10.0 or earlier have none.
+	// Numbering and FileWarnings contain the warnings of v0.12 and earlier about missing or stale shards, and about
+	// other doubtful files. They are also emitted on open. Later releases refuse such files, and store neither.
+	Numbering    []string `json:"numbering,omitzero"`
 	FileWarnings []string `json:"file_warnings,omitempty"`
 
 	// Lengths contains the sequence length histograms for Encode to write, one per shard in Flat, or nil. Use

@@ -69,8 +69,7 @@ func (x *indexer) build(ctx context.Context) (*index.Index, error) {
 		return nil, err
 	}
 	o := x.Options
-	all := &index.Index{Format: x.Format.Name, Groups: flat.Groups, Flat: flat.View, Warnings: flat.Warnings, Numbering: x.Numbering}
-	all.FileWarnings = x.FileWarnings
+	all := &index.Index{Format: x.Format.Name, Groups: flat.Groups, Flat: flat.View, Warnings: flat.Warnings}
 	all.SelectionRevision, all.Corrections = 1, x.Corrections
 	all.NullsRevision = csv.NullsRevision(o.Format.CSV)
 	all.SeparatorRevision = csv.SeparatorRevision(o.Format.CSV)

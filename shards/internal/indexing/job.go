@@ -32,16 +32,14 @@ import (
 // Job builds an index, possibly together with other processes. Each process scans its share of the files and
 // publishes the results as a scan log. The last process to finish builds the index from all the logs.
 type Job struct {
-	Path, Out    string
-	Part, Parts  int
-	Format       *format.Format
-	Files        []source.File
-	Options      cache.Options
-	Shards       []int    // the row count of each shard, if the files can be memory-mapped without an index
-	Checksums    []uint32 // the checksum of each file, if already known
-	Numbering    []string // warnings about numbered shards; see index.Index
-	Corrections  []string // see index.Index
-	FileWarnings []string // other warnings about the choice of files; see index.Index
+	Path, Out   string
+	Part, Parts int
+	Format      *format.Format
+	Files       []source.File
+	Options     cache.Options
+	Shards      []int    // the row count of each shard, if the files can be memory-mapped without an index
+	Checksums   []uint32 // the checksum of each file, if already known
+	Corrections []string // see index.Index
 
 	WorkDir string // the local directory for scan logs, if Out is a URL
 

@@ -151,8 +151,7 @@ func (p Pattern) Hides(rel string) bool {
 			return false
 		}
 		isTableLog := IsTableLog(name)
-		hasOneUnderscore := strings.HasPrefix(name, "_") && !strings.HasPrefix(name, "__")
-		isHiddenDir := isTableLog || hasOneUnderscore
+		isHiddenDir := isTableLog || strings.HasPrefix(name, "_")
 		if isHiddenDir && !p.MaySelectUnder(rel[:begin]+name) {
 			if begin == 0 {
 				return isTableLog || p.Elems == nil
