@@ -90,10 +90,10 @@ func readCategories(path string, found *discover.Found, open, opts Options) (map
 // noteChangedCodes records a correction if the dataset at path, which v0.12.0 coded on its own, gets other codes from
 // inherited. It opens the dataset with the options open.
 func noteChangedCodes(path string, inherited map[string][]string, open, opts Options) {
-	found, err := findDespiteDoubts(path, &open)
+	found, err := findDespiteDoubts(path, &open) // opening the dataset itself reports the error
 	defer source.Release(open.Context)
 	if err != nil {
-		return // opening the dataset itself reports the error
+		return
 	}
 	own, _ := readCategories(path, found, open, opts) // likewise
 	for column, names := range own {

@@ -17,17 +17,17 @@ type correctionLog struct {
 
 // logCorrections makes o record corrections in o.corrections. o must have its defaults.
 func (o *Options) logCorrections() {
-	log, warn := &correctionLog{reasons: map[string]bool{}}, o.Warn
-	o.corrections = log
+	corrections, warn := &correctionLog{reasons: map[string]bool{}}, o.Warn
+	o.corrections = corrections
 	o.Warn = func(message string) {
 		reason, isCorrection := format.CutCorrection(message)
 		if !isCorrection {
 			warn(message)
 			return
 		}
-		log.mu.Lock()
-		defer log.mu.Unlock()
-		log.reasons[reason] = true
+		corrections.mu.Lock()
+		defer corrections.mu.Unlock()
+		corrections.reasons[reason] = true
 	}
 	o.Context = format.WithWarn(o.Context, o.Warn)
 }

@@ -27,7 +27,7 @@ func (s *search) mayHaveSplitsInside(ctx context.Context, splits splitFiles) boo
 	if len(splits) != 1 || s.Split == "" {
 		return false
 	}
-	f, _, err := all.Choose(ctx, splits[splits.names()[0]], s.Format)
+	f, _, err := all.Choose(ctx, splits[splits.names()[0]], s.Format) // the caller reports the unknown split instead
 	return err == nil && f.ZippedFolder
 }
 

@@ -49,11 +49,11 @@ func (s *search) doubtEnergonSplits(ctx context.Context, selected []source.File)
 	for _, dir := range s.energonRoots(archive) {
 		inDir := archive
 		inDir.Name = dir + path.Base(archive.Name)
-		list, err := source.Sibling(ctx, inDir, energonSplits)
+		list, err := source.Sibling(ctx, inDir, energonSplits) // runSearch reports a storage failure
 		if errors.Is(err, fs.ErrNotExist) {
 			continue
 		} else if err != nil {
-			return nil // runSearch reports a storage failure
+			return nil
 		}
 		splitOf, err := readEnergonSplits(ctx, list, dir)
 		if err != nil {

@@ -14,7 +14,6 @@ package tablelog
 import (
 	"maps"
 	"path"
-	"path/filepath"
 	"slices"
 	"strings"
 
@@ -60,8 +59,8 @@ func (t *Table) relPath(f source.File) string {
 // nameOf is the inverse of relPath.
 func (t *Table) nameOf(rel string) string {
 	if t.workDir != "" {
-		if name, err := filepath.Rel(t.workDir, t.dir+rel); err == nil {
-			return filepath.ToSlash(name)
+		if name, err := slashpath.Rel(t.workDir, t.dir+rel); err == nil {
+			return name
 		}
 	}
 	return t.dir + rel

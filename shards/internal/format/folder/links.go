@@ -12,6 +12,7 @@ import (
 
 	"golang.org/x/text/unicode/norm"
 
+	"github.com/shardfeed/shardfeed/internal/base/fault"
 	"github.com/shardfeed/shardfeed/internal/base/lazy"
 	"github.com/shardfeed/shardfeed/internal/value"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
@@ -96,7 +97,7 @@ func newPathResolver(
 	main, isMainResolved := l.columns[format.FileName]
 	if err := missing[format.FileName]; err != nil && (hasImages || isMainResolved && !names[main.name]) {
 		if isMainResolved { // otherwise every row would be skipped
-			err = fmt.Errorf("%w; restore the file, or set Options.SkipBad to skip such rows", err)
+			err = fault.Optionf("%w; restore the file, or set Options.SkipBad to skip such rows", err)
 		}
 		return nil, err
 	}
@@ -108,7 +109,7 @@ func newPathResolver(
 			delete(l.columns, name)
 		case missing[name] == nil:
 		case isResolved:
-			to.missing = fmt.Errorf("%w; restore the file, or set Options.SkipBad to skip the rows that lack a file in column %q",
+			to.missing = fault.Optionf("%w; restore the file, or set Options.SkipBad to skip the rows that lack a file in column %q",
 				missing[name], to.name)
 			l.columns[name] = to
 		default:
