@@ -64,9 +64,6 @@ func (o Origin) Stamp() (string, error) {
 // rarely needed.
 func lazyOrigin(found *discover.Found, opts Options) func() Origin {
 	options := opts.describe()
-	if corrections := opts.corrections.list(); corrections != nil { // a job of an earlier release has stored other rows
-		options = strings.TrimSpace(options + stabletext.Sprintf(" Corrections=%q", corrections))
-	}
 	if found.Index != nil {
 		index := OriginFile{Name: "index", Version: found.Index.Sum}
 		return func() Origin { return Origin{options, []OriginFile{index}} }

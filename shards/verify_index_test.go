@@ -76,8 +76,5 @@ func TestIndexKeepsTheCorrectionsOfItsFiles(t *testing.T) {
 		if corrections := table.Traits().Corrections; table.Len() != 1 || len(corrections) != 1 {
 			t.Errorf("%s has %d rows and the corrections %q, want one of each", path, table.Len(), corrections)
 		}
-		if !strings.Contains(table.Origin().Options, "Corrections=") {
-			t.Errorf("%s has the options %q, which would let a job of v0.12.0 resume", path, table.Origin().Options)
-		}
 	}
 }

@@ -30,9 +30,6 @@ func computeVersion(rows mapped.Reader, files []source.File, opts Options) strin
 	if lists := opts.readOptions().AsLists; opts.MaxLength > 0 && len(lists) > 0 && !opts.Whole {
 		stabletext.Fprintf(hash, "%q\n", slices.Compact(slices.Sorted(slices.Values(lists))))
 	}
-	if corrections := opts.corrections.list(); corrections != nil { // an earlier release has stored results for other rows
-		stabletext.Fprintf(hash, "%q\n", corrections)
-	}
 	if key == "" {
 		dir, _ := os.Getwd() // if this fails, no relative path could have been opened
 		for _, f := range files {

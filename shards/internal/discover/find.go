@@ -239,6 +239,7 @@ func (s *search) findInConfig(ctx context.Context, c config, seen map[string]boo
 	s.checkTableLogs(ctx, d.Files)
 	s.checkPartialConversion(d.Files)
 	f := cmp.Or(d.Format, arrow.Format)
+	d.Choice.HasArchives = f.Archive || f.ZippedFolder
 	f.WarnUnused(ctx, s.Format, d.Files)
 	isOrderedByName := !f.Folder && !f.HasManifest && !s.Streaming
 	if isOrderedByName && !containsOnlyResults(d.Files) { // the order of a job's results has no meaning

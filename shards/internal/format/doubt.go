@@ -29,6 +29,8 @@ type Choice struct {
 	NamedFiles bool // the path lists every file by name
 	// HasLog indicates that the files belong to a table with a log, whose deleted rows Options.Split "*" would read.
 	HasLog bool
+	// HasArchives indicates that the files are archives. Options.Split "*" would also read any held-out data inside them.
+	HasArchives bool
 	// ExactPath returns a path that selects the same files with Options.Split "*". It is nil if the dataset's own
 	// path does, which is not the case if that path also contains other splits.
 	ExactPath func() string
@@ -59,12 +61,17 @@ func (c Choice) adviseExactFiles(d Doubt) string {
 	} else if d.AreOmitted {
 		condition = "; to read only the other files, "
 	}
-	if c.HasLog {
+	if c.HasLog && d.MayBeHeldOut {
+		return condition + `set Options.Split to "all"`
+	} else if c.HasLog {
 		return condition + "list them in braces"
 	}
 	way := `set Options.Split to "*"`
 	if c.ExactPath != nil {
 		way = fmt.Sprintf(`open '%s' instead, and %s`, c.ExactPath(), way)
+	}
+	if c.HasArchives && !d.MayBeHeldOut {
+		way += ", provided that the archives contain no held-out data"
 	}
 	if !d.InArchive {
 		way += ", or list the files in braces"

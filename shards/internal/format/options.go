@@ -65,7 +65,7 @@ type Options struct {
 	// if the file for a required column is missing. Unlike Wanted, Required can therefore change which rows are
 	// returned.
 	Required []string `json:"-"`
-	// Choice settles the doubts about the files, but never changes their rows.
+	// Choice settles the doubts that arise when the files are read.
 	Choice Choice `json:"-"`
 	// Wanted lists the columns to read.
 	Wanted Wanted `json:"-"`
