@@ -21,7 +21,7 @@ func TestIndexStoresSequenceLengths(t *testing.T) {
 		opts    shards.Options
 	}{
 		{data: writeTokenFiles(t), lengths: []string{"tokens"}},
-		{data: lines, lengths: []string{"tokens"}},
+		{lines, []string{"tokens"}, shards.Options{Split: "*"}},
 		{tokens, []string{"tokens"}, shards.Options{Documents: true, EndOfText: 7}},
 		{data: own},
 		{data: own, lengths: []string{"boxes"}},
@@ -39,7 +39,7 @@ func TestIndexStoresSequenceLengths(t *testing.T) {
 			}
 		}
 	}
-	_, err := shards.WriteIndex(lines, filepath.Join(t.TempDir(), "index"), shards.IndexOptions{Options: quietOptions(t, shards.Options{}), Lengths: []string{"x"}})
+	_, err := shards.WriteIndex(lines, filepath.Join(t.TempDir(), "index"), shards.IndexOptions{Options: quietOptions(t, shards.Options{Split: "*"}), Lengths: []string{"x"}})
 	if err == nil || !strings.Contains(err.Error(), `one of ["tokens"]`) {
 		t.Errorf("lengths of numbers: got %v", err)
 	}

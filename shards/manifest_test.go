@@ -32,10 +32,13 @@ func writeShardsWithUnlistedFiles(t *testing.T) (root string) {
 
 func TestManifestDeterminesWhichFilesAreRead(t *testing.T) {
 	t.Chdir(writeShardsWithUnlistedFiles(t))
-	for path, want := range map[string]int{"a": 10, "./a/": 10, ".": 20, "*": 20, "a/backup": 10, "{a,a/backup}": 20, "a/*.csv": 1, "a/*.arrow": 14} {
+	for path, want := range map[string]int{"a": 10, "./a/": 10, ".": 20, "*": 20, "a/backup": 10, "a/*.csv": 1, "a/*.arrow": 14} {
 		if got := mustOpen(t, path, shards.Options{Cache: t.TempDir()}).Len(); got != want {
 			t.Errorf("%s has %d rows, want %d", path, got, want)
 		}
+	}
+	if got := mustOpen(t, "{a,a/backup}", shards.Options{Cache: t.TempDir(), Split: "*"}).Len(); got != 20 {
+		t.Errorf("a directory and its copy have %d rows, want 20", got)
 	}
 	var problem string
 	v, err := shards.Verify("a", nil, func(p shards.Problem) { problem = p.String() })

@@ -4,10 +4,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"path"
 	"slices"
 	"strings"
 
 	"github.com/shardfeed/shardfeed/internal/base/fault"
+	"github.com/shardfeed/shardfeed/internal/files/slashpath"
+	"github.com/shardfeed/shardfeed/internal/files/splitname"
 	"github.com/shardfeed/shardfeed/shards/internal/cache"
 	"github.com/shardfeed/shardfeed/shards/internal/discover"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
@@ -65,10 +68,18 @@ func recheckIndexedFiles(ctx context.Context, x *index.Index) (reasons []error) 
 		return reasons
 	}
 
+	// An index of samples records the parent of their classes, which may lie below the path that it was built from.
+	if name := path.Base(dir); x.Options.NoClasses && x.Options.Split != "" && splitname.HasAny(name) && splitname.Topic(name) != "" {
+		dir = slashpath.Dir(dir) // the split may have been selected by the name of a class, such as bullet_train
+	}
 	quiet, warnings := format.CollectWarnings(ctx)
 	opts := discover.Options{Split: x.Options.Split, Config: x.Options.Config, Format: x.Options.Options, Unread: func(string) {}}
 	opts.Indexing, opts.SkipBad = true, x.Options.SkipBad
 	found, err := discover.Find(quiet, dir, opts)
+	if err != nil && !errors.Is(err, format.ErrDoubt) && all.Lookup(x.Format).Folder { // dir may lie inside the split
+		opts.Split, opts.Config = "", ""
+		found, err = discover.Find(quiet, dir, opts)
+	}
 	if _, hasSplits := errors.AsType[*discover.SplitError](err); hasSplits || fault.KindOf(err) == fault.BadOption {
 		return []error{errors.New(strings.TrimPrefix(err.Error(), "shards: "))}
 	} else if err != nil { // for example, a web server cannot list a directory
@@ -79,9 +90,9 @@ func recheckIndexedFiles(ctx context.Context, x *index.Index) (reasons []error) 
 	for _, f := range found.Files {
 		isSelected[f.Name] = true
 	}
-	hasSameFiles := !slices.ContainsFunc(files, func(f source.File) bool { return !isSelected[f.Name] })
-	if hasSameFiles && found.Members == nil && slices.Equal(found.Classes, x.Options.Classes) { // any correction concerns files that were added later
-		return nil
+	hasSameFiles := len(found.Files) == len(files) && !slices.ContainsFunc(files, func(f source.File) bool { return !isSelected[f.Name] })
+	if hasSameFiles && found.Members == nil && slices.Equal(found.Classes, x.Options.Classes) {
+		return nil // any correction concerns files that were added later
 	}
 	for _, warning := range warnings() {
 		if reason, ok := format.CutCorrection(warning); ok {

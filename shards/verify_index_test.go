@@ -61,6 +61,17 @@ func TestReleasedIndexKeepsItsRows(t *testing.T) {
 	}
 }
 
+// TestVerifyRechecksReleasedIndexesOfImages uses indexes that v0.12.0 built with the split "train", or "validation" for
+// nested.index. In the other two, it mistook a class or a sample's name for the split.
+func TestVerifyRechecksReleasedIndexesOfImages(t *testing.T) {
+	for name, isWrong := range map[string]bool{"nested": false, "vehicles": true, "names": true} {
+		sum, err := shards.VerifyWith("testdata/v0.12.0/"+name+".index", shards.Options{Warn: func(string) {}}, nil, func(shards.Problem) {})
+		if err != nil || (sum.Bad > 0) != isWrong {
+			t.Errorf("%s: Verify returned %+v and %v; want a bad file: %t", name, sum, err, isWrong)
+		}
+	}
+}
+
 func TestIndexKeepsTheCorrectionsOfItsFiles(t *testing.T) {
 	dir := writeFiles(t, t.TempDir(), map[string]string{"a.jsonl": `{"id":0}`, "$RECYCLE.BIN/b.jsonl": `{"id":1}`})
 	index, opts := filepath.Join(t.TempDir(), "a.index"), shards.Options{Cache: t.TempDir(), Warn: func(message string) { t.Error(message) }}

@@ -300,19 +300,17 @@ func TestSecondListingWaitsOutAnOutage(t *testing.T) {
 	}
 }
 
-func TestSecondListingRepeatsNoWarning(t *testing.T) {
+func TestSecondListingIsSilentAboutSettledKeys(t *testing.T) {
 	s := newTestBucket(t)
 	w := partWriter{Config: upload.Config{Parts: 1}, base: 100, shards: 2, local: writeLocalTables(t, 100)}
 	_, err := w.run(t.Context(), s.url)
 	check(t, err)
 	s.Put("out//x.arrow", []byte("x"))
-	warnings := 0
-	table, err := shards.Open(s.url+"/*.arrow", shards.Options{Warn: func(s string) { warnings += strings.Count(s, "is skipped") }})
+	_, err = shards.Open(s.url+"/*.arrow", shards.Options{})
+	wantError(t, err, "is skipped")
+	table, err := shards.Open(s.url+"/*.arrow", shards.Options{Split: "*", Warn: func(warning string) { t.Error(warning) }})
 	check(t, err)
 	check(t, table.Close())
-	if warnings != 1 {
-		t.Errorf("got %d warnings about the key with two slashes, want 1", warnings)
-	}
 }
 
 func TestReadersRejectUnfinishedUpload(t *testing.T) {

@@ -202,8 +202,9 @@ func TestScanRespectsTimeUnits(t *testing.T) {
 		t.Error("WriteBatch accepted two different time units for one column")
 	}
 	mixed := pipeline.Concat(millis, newParquetDataset(t, one[int64]{1}))
-	checkScanFails[coarse](t, mixed, defaultConfig)
-	checkScanFails[one[time.Duration]](t, mixed, defaultConfig)
+	if got, err := scanAll[coarse](t, mixed, defaultConfig); err == nil || !strings.Contains(err.Error(), "plain numbers") {
+		t.Errorf("got %+v, %v, want an error about times beside plain numbers", got, err)
+	}
 	checkScanFails[one[time.Duration]](t, newParquetDataset(t, day{1 << 30}), defaultConfig)
 }
 
