@@ -283,7 +283,7 @@ func TestDoubtsAboutZipMembers(t *testing.T) {
 		}
 		_, _, err := openPhotos(t, path, "", cache)
 		message := fmt.Sprint(err)
-		if !strings.Contains(message, c.cause) || !strings.Contains(message, "unpack the archive") || !strings.HasSuffix(message, `set Options.Split to "*"`) {
+		if !strings.Contains(message, c.cause) || !strings.Contains(message, "unpack the archive") || !strings.Contains(message, `set Options.Split to "*"`) || strings.Contains(message, "list the files in braces") {
 			t.Errorf("got %v, want an error about %s", err, c.cause)
 		}
 	}

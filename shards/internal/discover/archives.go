@@ -126,6 +126,10 @@ func (s *search) numberArchiveClasses(ctx context.Context, groups []*archiveGrou
 	for _, g := range groups {
 		g.findClasses(train, selected)
 	}
+	isShared := func(class string) bool { return hasInAnyForm(train, class) }
+	if len(splits) == 1 && !s.archiveNamesSplit() && !slices.ContainsFunc(slices.Collect(maps.Keys(selected)), isShared) {
+		clear(train) // pretrain.zip is unrelated to pretest.zip
+	}
 	if classes := groups[0].found.Classes; classes != nil && len(groups) == 1 && (len(train) == 0 || isTraining(groups[0])) {
 		return classes, nil
 	} else if len(selected) == 0 {
@@ -145,6 +149,12 @@ func (s *search) numberArchiveClasses(ctx context.Context, groups []*archiveGrou
 		}
 	}
 	return s.orderClasses(ctx, selected, train, nonTrain), nil
+}
+
+// archiveNamesSplit reports whether the dataset's path or its parent has a split keyword as a whole word.
+func (s *search) archiveNamesSplit() bool {
+	parent, name := (&search{path: s.path}).splitDir()
+	return splitsInName(name) != nil || splitsInName(path.Base(parent)) != nil
 }
 
 // addClassesOf adds to classes those of the archives among files, which form a split that may not be selected. known

@@ -54,6 +54,12 @@ func (s *search) orderClasses(ctx context.Context, selected, train, nonTrain map
 	for _, names := range []map[string]bool{selected, train, nonTrain} {
 		delete(names, "")
 	}
+	if classes := found.orderLikeCounterparts(); classes != nil {
+		if slices.ContainsFunc(classes, func(name string) bool { return selected[name] && splitsInName(name) != nil }) {
+			format.NoteCorrection(ctx, "a class such as test_A now has the label of train_A")
+		}
+		return classes
+	}
 	classes := found.order(found.spellings())
 	if !found.haveSameLabels(classes, found.order(nil)) {
 		format.NoteCorrection(ctx, "a class whose name occurs in two Unicode forms now has one label")
@@ -134,6 +140,11 @@ func (s *search) findClasses(ctx context.Context, d *Found, splits splitFiles, d
 		add(split.isTraining, representatives["train"], sibling.classesByFile(representatives, "", maps.Clone(found.train)))
 	}
 	classes := own.classesByFile(samples, dir, maps.Clone(found.train))
+	if len(siblings) > 0 && !own.isNamedLikeSplit() && !sharesClass(found.train, classes) { // pretrain/ is unrelated to pretest/
+		siblings, found.hasNewSibling = nil, false
+		clear(found.train)
+		clear(found.nonTrain)
+	}
 	for split, files := range samples { // with siblings, this split is called "train" only by default
 		add(len(siblings) == 0 && keywords[strings.ToLower(split)] == "train", files, classes)
 	}
@@ -154,6 +165,34 @@ func (s *search) findClasses(ctx context.Context, d *Found, splits splitFiles, d
 		}
 	}
 	return found
+}
+
+// sharesClass reports whether one of the samples in classes has a class in names.
+func sharesClass(names map[string]bool, classes map[string]class) bool {
+	for _, c := range classes {
+		if c.name != "" && hasInAnyForm(names, c.name) {
+			return true
+		}
+	}
+	return false
+}
+
+// orderLikeCounterparts returns the training classes in label order, with testA in place of trainA, if each selected class
+// has such a counterpart of its own. Otherwise it returns nil.
+func (c classSets) orderLikeCounterparts() []string {
+	if len(c.selected) == 0 {
+		return nil
+	}
+	classes := slices.Sorted(maps.Keys(c.train))
+	for _, name := range slices.Sorted(maps.Keys(c.selected)) {
+		counterparts := splitname.TrainingNames(name)
+		i := slices.IndexFunc(classes, func(class string) bool { return slices.Contains(counterparts, class) })
+		if c.train[name] || i < 0 {
+			return nil
+		}
+		classes[i] = name
+	}
+	return classes
 }
 
 // spellings maps the composed form of each class name to the spelling that stands for it. A copy from a Mac may have

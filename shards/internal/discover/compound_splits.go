@@ -71,6 +71,21 @@ func findCompoundNames(relPaths []string, reserved map[string]int) compoundNames
 	return found
 }
 
+// hasDerivedWord reports whether a keyword in c is the stem of an ordinary word, such as trainer or tested.
+func (c compoundNames) hasDerivedWord() bool {
+	endings := []string{"able", "ed", "ee", "ees", "er", "ers"}
+	isStem := func(slot splitname.Slot) bool {
+		words := splitname.Words(slot.Keyword + slot.After)
+		return slices.Contains(endings, strings.TrimPrefix(words[0], strings.ToLower(slot.Keyword)))
+	}
+	for n := range c {
+		if slices.ContainsFunc(splitname.Slots(n.name), isStem) {
+			return true
+		}
+	}
+	return false
+}
+
 // respell replaces the compound names in rel.
 func (c compoundNames) respell(rel string) string {
 	names := strings.Split(rel, "/")
@@ -111,7 +126,10 @@ func (s *search) guessCompoundSplits(g splitGuess, dir string, relPaths []string
 	if !isUnambiguous || len(better.names) < 2 || maps.Equal(better.counts, g.counts) {
 		return g, false
 	}
-	if filePerSample && r.isFlat(respelled) { // trainer/ and tester/ may be classes
+	if filePerSample && r.isFlat(respelled) { // the directories may be classes
+		if compounds.hasDerivedWord() {
+			return g, false
+		}
 		return better, better.unassigned == nil && !s.isInOneSplit(dir, relPaths)
 	}
 	return better, true

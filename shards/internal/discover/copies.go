@@ -92,7 +92,7 @@ func (s *search) describeCopy(c *suspect, example filePair, isWhole bool, suspec
 		if !isWhole || len(inCopy) > len(c.pairs) {
 			doubt.Advice = "keep only one copy of each file, but note that the directory also contains files that are not copies"
 		} else if s.isDir && 2*len(c.pairs) == len(files) && len(splitsInName(c.copy)) == 0 {
-			doubt.Advice = fmt.Sprintf("open '%s' instead, or %s", dir, doubt.Advice)
+			doubt.Advice = fmt.Sprintf("to read only the copies, open '%s' instead; to read only the originals, %s", dir, doubt.Advice)
 		}
 	} else if len(suspects) > 1 {
 		doubt.Advice += ", and any other copies"

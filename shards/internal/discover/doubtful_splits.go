@@ -162,7 +162,9 @@ func (s *search) hasOrdinaryKeywords(g splitGuess, data dataListing) (bool, erro
 	case !g.isUnambiguous && !data.filePerSample:
 		// final_test.csv and reviews.csv have no training split to select, but news_train.csv and labels.csv have.
 		lacksTraining := keywords[s.Split] == "train" && g.counts["train"] == 0
-		return lacksTraining || haveFreeNames(g.unassigned), nil
+		if isOrdinary := lacksTraining || haveFreeNames(g.unassigned); isOrdinary || !g.mayAllBeTraining() {
+			return isOrdinary, nil
+		}
 	case !g.isUnambiguous && g.rule.isFlat(data.relPaths) && !g.rule.hasPair(data.relPaths):
 		// train/ beside test_public/ and masks/ may be a split, but beside many directories, it is a class.
 		const minClasses = 3
@@ -171,6 +173,25 @@ func (s *search) hasOrdinaryKeywords(g splitGuess, data dataListing) (bool, erro
 		}
 	}
 	return false, s.checkSelection(g, data)
+}
+
+// namesNoHeldOutData reports whether the only keywords in g denote training, and no other file is named like held-out data.
+func (g splitGuess) namesNoHeldOutData() bool {
+	return slices.Equal(g.names, []string{"train"}) && !slices.ContainsFunc(g.unassigned, hasHeldOutWord)
+}
+
+// mayAllBeTraining reports whether the files without a keyword may be training data as much as those with one, like emma.txt
+// beside the_great_train_robbery.txt, but unlike labels.csv beside news_train.csv.
+func (g splitGuess) mayAllBeTraining() bool {
+	isPeer := func(rel string) bool { return !isCompanion(rel) && !hasHeldOutWord(rel) }
+	return !g.isUnambiguous && slices.Equal(g.names, []string{"train"}) && slices.ContainsFunc(g.unassigned, isPeer)
+}
+
+// hasHeldOutWord reports whether rel contains a word such as testset, holdout or held_out.
+func hasHeldOutWord(rel string) bool {
+	words := splitname.Words(rel)
+	letters := strings.Join(words, "")
+	return slices.ContainsFunc(words, splitname.IsHeldOut) || strings.Contains(letters, "holdout") || strings.Contains(letters, "heldout")
 }
 
 // hasTrainingDir reports whether one of the outermost directories in which relPaths differ has a name such as train.
@@ -203,7 +224,7 @@ func (s *search) checkSelection(g splitGuess, data dataListing) error {
 	case inDataFileNames:
 		isDoubtful = isRequestedDir(s.enclosingSplitDir(data.dir, data.relPaths))
 	}
-	if !isDoubtful {
+	if !isDoubtful && (data.filePerSample || !g.mayAllBeTraining()) {
 		return nil
 	}
 
@@ -241,7 +262,7 @@ func (s *search) doubtHeldOutData(g splitGuess, data dataListing) {
 	}
 	if data.filePerSample {
 		s.doubtSplitsAmongClasses(data.files, data.dir, data.relPaths)
-	} else if len(g.names) > 0 && !s.pathNamesSplits(g.names) && !haveFreeNames(g.unassigned) {
+	} else if len(g.names) > 0 && !g.namesNoHeldOutData() && !s.pathNamesSplits(g.names) && !haveFreeNames(g.unassigned) {
 		s.doubtNamedFiles(g, data)
 	}
 	s.doubtSplitLists(filelist.Subtract(data.files, data.read), data.filePerSample)

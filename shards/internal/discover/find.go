@@ -278,6 +278,9 @@ func (s *search) findInConfig(ctx context.Context, c config, seen map[string]boo
 	}
 	s.doubtMasks(&d)
 	s.doubtOmittedFiles(&d, f, chosen)
+	if !f.Folder {
+		s.doubtCompanions(d.Files, c.files)
+	}
 	if f.Folder {
 		warnRawTextFile(ctx, d.Files[0])
 	}

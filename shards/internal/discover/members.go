@@ -156,7 +156,7 @@ func (s *search) adviseUnpacking(d *Found) {
 	unpacked := strings.NewReplacer(s.path, s.unpacking.dir).Replace
 	for i, doubt := range s.doubts {
 		s.doubts[i].InArchive = true
-		s.doubts[i].Advice = fmt.Sprintf("unpack the archive into %s, open that directory instead, and %s", s.unpacking.dir, unpacked(doubt.Advice))
+		s.doubts[i].Advice = fmt.Sprintf("first unpack the archive into %s, and use that directory in its place; %s", s.unpacking.dir, unpacked(doubt.Advice))
 	}
 	if exactPath := d.Choice.ExactPath; exactPath != nil && len(s.files) > len(d.Files) {
 		d.Choice.ExactPath = func() string { return unpacked(exactPath()) }

@@ -226,6 +226,9 @@ func (s *search) doubtHiddenClasses(d *Found, f *format.Format) {
 		return
 	}
 	advice := "if it is a class, remove the underscore from its name in every split"
+	if strings.Trim(first, "_") == "" {
+		advice = "if it is a class, give it a name that begins with a letter in every split"
+	}
 	const maxListedClasses = 50
 	names := slices.Sorted(maps.Keys(classes))
 	isListable := len(names) <= maxListedClasses && !strings.ContainsAny(strings.Join(names, ""), `{},*?[\'`)

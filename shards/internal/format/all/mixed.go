@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/shardfeed/shardfeed/internal/files/splitname"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
@@ -18,6 +19,10 @@ func mixedFormatsError(ctx context.Context, all []source.File, a *format.Format,
 	likely := filesB
 	if !a.Folder && hasMoreData(filesA, filesB) {
 		likely = filesA
+	}
+	if advice := AdviseListedSamples(filesA, filesB); a.Folder && advice != "" {
+		return fmt.Errorf("cannot read files of different formats together: %s (%s) and %s (%s), which seems to list a split; %s",
+			filesA[0].Name, a.Name, filesB[0].Name, b.Name, advice)
 	}
 	advice := fmt.Sprintf("select the files with a pattern such as '%s'", format.GlobPattern(likely))
 	if a.ImageFolder && areCachesOf(filesB, filesA) {
@@ -33,6 +38,24 @@ func mixedFormatsError(ctx context.Context, all []source.File, a *format.Format,
 			"file_name column", err, table)
 	}
 	return err
+}
+
+// AdviseListedSamples says how to read the training samples if they lie in class directories, and lists consists of files such
+// as meta/train.json that divide them into splits, as in Food-101. Otherwise it returns "".
+func AdviseListedSamples(samples, lists []source.File) string {
+	isOther := func(f source.File) bool {
+		return format.Ext(f.Name) != ".json" || !format.InMetaDir(f) || !splitname.HasAny(path.Base(f.Name))
+	}
+	if len(samples) == 0 || slices.ContainsFunc(lists, isOther) || splitname.HasAny(path.Dir(samples[0].Below())) {
+		return ""
+	}
+	first, last := path.Dir(samples[0].Name), path.Dir(samples[len(samples)-1].Name)
+	if first == last || path.Dir(first) != path.Dir(last) {
+		return ""
+	}
+	parent := strings.TrimSuffix(samples[0].Name, "/"+path.Base(first)+"/"+path.Base(samples[0].Name))
+	return fmt.Sprintf("to read the training samples alone, open '%s' after adding a metadata.csv to it that lists them "+
+		"in the column file_name, with their labels in another column", parent)
 }
 
 // areCachesOf reports whether most of files are named after one of the images, such as a.npy or a_512x512.npz beside

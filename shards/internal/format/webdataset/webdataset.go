@@ -171,6 +171,11 @@ func (r *tarReader) check(d *format.Doubt) error {
 // checkSamples raises the doubts that need the whole archive. They come after any doubt about held-out data, because
 // their errors suggest reading every file.
 func (r *tarReader) checkSamples(ctx context.Context) error {
+	if !r.splits.isInSplit {
+		if err := r.check(r.layout.findSplitLists()); err != nil {
+			return err
+		}
+	}
 	err := cmp.Or(r.check(r.skipped.doubt()), r.check(r.dottedKeys.doubt(r.columns.primaryColumn)), r.check(r.layout.findSeparatedSamples()))
 	if err != nil {
 		return err
