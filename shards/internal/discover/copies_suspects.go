@@ -139,7 +139,8 @@ func findSuspectedDirs(dirs map[string][]source.File, needsWholeDir bool) []*sus
 		if pairs == nil {
 			return
 		}
-		roots := findRoots(original, copy)
+		var roots treeRoots
+		roots.original, roots.copy = copyname.Roots(original, copy)
 		if why != saysCopy && areDistinctParts(roots) {
 			return
 		}
@@ -198,20 +199,6 @@ func isBackup(dir string) bool {
 
 func withoutDigits(name string) string {
 	return strings.Join(strings.FieldsFunc(name, func(r rune) bool { return '0' <= r && r <= '9' }), "")
-}
-
-// findRoots removes the trailing elements that two directory paths share, but keeps their common parent.
-func findRoots(original, copy string) treeRoots {
-	parent := filelist.CommonDir([]string{original, copy})
-	for original != parent && copy != parent {
-		originalDir, originalName := path.Split(strings.TrimSuffix(original, "/"))
-		copyDir, copyName := path.Split(strings.TrimSuffix(copy, "/"))
-		if originalName != copyName {
-			break
-		}
-		original, copy = originalDir, copyDir
-	}
-	return treeRoots{original, copy}
 }
 
 // areDistinctParts reports whether two directories are different partitions or splits, whose files may be equal.

@@ -158,16 +158,13 @@ func pairFiles(files []*listedFile, originalOf func(name string) *listedFile) (p
 	return pairs
 }
 
-// findRoots removes the elements that two directories have in common at their end, and returns the shorter path first.
+// findRoots returns the [copyname.Roots] of two directories, the shorter path first.
 // hasCopyName reports whether copied lies inside original, or is named after it, like "cat - Copy" or "cat_old".
 func findRoots(a, b string) (original, copied string, hasCopyName bool) {
 	if len(b) < len(a) {
 		a, b = b, a
 	}
-	for !strings.HasPrefix(b, a) && path.Base(a) == path.Base(b) {
-		a, _ = path.Split(strings.TrimSuffix(a, "/"))
-		b, _ = path.Split(strings.TrimSuffix(b, "/"))
-	}
+	a, b = copyname.Roots(a, b)
 	if strings.HasPrefix(b, a) {
 		return a, b, true
 	}
