@@ -59,7 +59,7 @@ func cacheOptionsForIndex(path string, x *index.Index, opts Options, r retype.Op
 	types := o.Format.Types
 	maps.Copy(types, x.Options.Types)
 	o.Format, o.SkipBad = x.Options.Options, x.Options.SkipBad
-	o.Format.Types, o.Format.Choice = types, format.Choice{EveryFile: true}
+	o.Format.Types, o.Format.Choice = types, format.Choice{EveryFile: true, IsOldIndex: x.SelectionRevision == 0}
 	if csv.IsDict(o.Format.CSV["na_values"]) { // earlier releases stored a dict, and ignored it
 		o.Format.CSV = maps.Clone(o.Format.CSV)
 		delete(o.Format.CSV, "na_values")

@@ -114,6 +114,9 @@ func TestTarMembersGiveTheRightRows(t *testing.T) {
 		"symbolic links":     {packTar(t, "d/0.txt->../blobs/x d/1.txt->0.txt d/2.txt->../alias/y alias->blobs blobs/x=a blobs/y=b"), "a a b"},
 		"clutter":            {packTar(t, "README.txt d/0.txt=a d/Thumbs.db d/.ipynb_checkpoints/0-checkpoint.txt $RECYCLE.BIN/S/1.txt d/1.txt=b"), "a b"},
 		"a sample's caption": {packTar(t, "license.cls=0 license.txt=a plate.cls=1 plate.txt=b"), "a b"},
+		"a caption first":    {packTar(t, "README.txt a.txt=a a.wav license.txt=b license.wav readme.txt=c readme.wav"), "a b c"},
+		"a caption apart":    {packTar(t, "license.txt=a plate.txt=b plate.wav license.wav"), "a b"},
+		"a caption last":     {packTar(t, "license.wav plate.wav plate.txt=b license.txt=a"), "a b"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			for _, path := range storeTar(t, c.archive) {
@@ -128,6 +131,19 @@ func TestTarMembersGiveTheRightRows(t *testing.T) {
 				}
 			}
 		})
+	}
+}
+
+func TestOnlyOmittedDocumentationIsACorrection(t *testing.T) {
+	for members, want := range map[string]int{"license.txt license.wav": 0, "README.txt 0.wav": 1, "0.wav README.txt": 1} {
+		table, err := shards.Open(storeTar(t, packTar(t, members))[0], shards.Options{Cache: t.TempDir()})
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer table.Close()
+		if got := table.Traits().Corrections; len(got) != want {
+			t.Errorf("%s: got the corrections %q, want %d", members, got, want)
+		}
 	}
 }
 
@@ -168,6 +184,8 @@ func TestDoubtfulTarMembersAreRefused(t *testing.T) {
 		"labels":          {"images/0.jpg images/1.jpg labels/0.txt labels/1.txt", 4, "separate rows", "0.jpg 0.txt 1.jpg 1.txt", "0 1"},
 		"transcripts":     {"text/a.txt wav/a.wav", 2, "separate rows", "a.txt a.wav", "a"},
 		"masks":           {"d/images/0.png d/masks/0_m.png", 2, `"d/images/" and "d/masks/"`, "d/0.png d/0.mask.png", "d/0"},
+		"some masks":      {"images/0.png images/1.png images/2.png masks/0_mask.png masks/1_mask.png", 5, "separate rows", "0.png 0.mask.png", "0"},
+		"flat test":       {"cat/0.txt dog/1.txt test/2.txt", 3, `"test" seems to be a split.*move that directory`, "cat/0.txt dog/1.txt", "cat/0 dog/1"},
 		"copied class":    {"cat/0.txt=a cat/1.txt=b cat_old/0.txt=a cat_old/1.txt=b", 4, `remove "cat_old/"`, "cat/0.txt cat/1.txt", "cat/0 cat/1"},
 		"nested copy":     {"d/a/0.txt=a d/b/0.txt=b d/d/a/0.txt=a d/d/b/0.txt=b", 4, `remove "d/d/"`, "d/a/0.txt d/b/0.txt", "d/a/0 d/b/0"},
 	} {
@@ -232,6 +250,10 @@ func TestOrdinaryTarArchivesOpen(t *testing.T) {
 		{"a.tar", "", "cat/0.jpg cat/1.jpg dog/0.png dog/1.png mask/0.jpg no_mask/0.jpg", 6},
 		{"a.tar", "", "hard/0.jpg=a hard/1.jpg=b hard_copy/0.jpg=c hard_copy/1.jpg=b", 4},
 		{"a.tar", "", "cat/0.jpg=a cat/0(1).jpg=a dog/0.jpg=a dog/0(1).jpg=a", 4},
+		{"a.tar", "", "label/wine.jpg label/beer.jpg photo/beach.jpg photo/city.jpg", 4},
+		{"a.tar", "", "0_valid/0.jpg 1_invalid/1.jpg", 2},
+		{"a.tar", "", "cat/test/0.jpg dog/test/1.jpg", 2},
+		{"train.tar", "", "control/0.jpg test/1.jpg", 2},
 		{"a.tar", "", "a.seg.png b.png b.seg.png", 2},
 		{"a.tar", "", "a.0.jpg a.1.jpg b.0.jpg b.1.jpg preview.jpg", 3},
 	} {

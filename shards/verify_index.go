@@ -27,7 +27,7 @@ func verifyIndex(ctx context.Context, path string, x *index.Index, opts Options,
 		return Verified{}, err
 	}
 	opts.warnAboutIndexOptions(ctx, path, x)
-	if x.SelectionRevision == 0 { // the members of archives have not been checked
+	if x.SelectionRevision == 0 { // apply the current rules to the members of archives, and to metadata files
 		o.Format.Choice = format.Choice{EveryFile: x.Options.Split == discover.EveryFile, AllSplits: x.Options.Split == "all"}
 	}
 	ctx, parts, err := cache.IndexedParts(ctx, path, x, o)
@@ -35,11 +35,23 @@ func verifyIndex(ctx context.Context, path string, x *index.Index, opts Options,
 		return Verified{}, err
 	}
 	v := newVerifier(len(x.Files.Names), report)
-	v.verifyParts(ctx, x.Located.Dir(), parts, o.Format.Choice, decode)
-	if x.SelectionRevision == 0 && v.Bad == 0 {
-		for _, reason := range recheckIndexedFiles(ctx, x) {
-			v.reportBad(path, fmt.Errorf("%w; the index needs to be built again", reason))
-		}
+	if x.SelectionRevision > 0 {
+		v.verifyParts(ctx, x.Located.Dir(), parts, o.Format.Choice, decode)
+		return v.Verified, nil
+	}
+	quiet, warnings := format.CollectWarnings(ctx)
+	v.verifyParts(quiet, x.Located.Dir(), parts, o.Format.Choice, decode)
+	for _, warning := range warnings() {
+		format.Warn(ctx, warning)
+	}
+	reasons := correctionErrors(warnings())
+	if v.Bad > 0 {
+		reasons = append(reasons, errors.New("v0.12.0 or earlier built the index with other rules, which may be the cause of these problems"))
+	} else if reasons == nil {
+		reasons = recheckIndexedFiles(ctx, x)
+	}
+	for _, reason := range reasons {
+		v.reportBad(path, fmt.Errorf("%w; the index needs to be built again", reason))
 	}
 	return v.Verified, nil
 }
@@ -94,7 +106,12 @@ func recheckIndexedFiles(ctx context.Context, x *index.Index) (reasons []error) 
 	if hasSameFiles && found.Members == nil && slices.Equal(found.Classes, x.Options.Classes) {
 		return nil // any correction concerns files that were added later
 	}
-	for _, warning := range warnings() {
+	return correctionErrors(warnings())
+}
+
+// correctionErrors returns an error for each correction among the warnings about the files of an old index.
+func correctionErrors(warnings []string) (reasons []error) {
+	for _, warning := range warnings {
 		if reason, ok := format.CutCorrection(warning); ok {
 			reasons = append(reasons, errors.New("the index has wrong rows or labels: "+reason))
 		}

@@ -45,20 +45,16 @@ func TestOldIndexWarnsAboutIncompleteData(t *testing.T) {
 	})
 }
 
-// Earlier releases counted only the first of several concatenated tar archives, so their index must be built again.
-func TestOldIndexOfConcatenatedArchivesIsRefused(t *testing.T) {
+// Earlier releases counted only the first of several concatenated tar archives, and their index keeps those rows.
+func TestOldIndexOfConcatenatedArchivesKeepsItsRows(t *testing.T) {
 	forReleasesSince(t, eighth, func(t *testing.T, r release) {
 		index := r.path("incomplete/concatenated.index")
 		if _, err := os.Stat(index); err != nil {
 			t.Skip("this release reads concatenated archives to their end")
 		}
-		table, err := shards.Open(index, shards.Options{Cache: t.TempDir(), Warn: func(string) {}})
-		if err == nil {
-			defer table.Close()
-			_, err = table.Read(t.Context(), batch.Step{Samples: []int{0}})
-		}
-		if err == nil || !strings.Contains(err.Error(), "run shardfeed index again") {
-			t.Errorf("got %v, want the advice to build the index again", err)
+		rows, err := batch.Scan[struct{ Cls int }](readAll(t, index, shards.Options{Cache: t.TempDir(), Warn: func(string) {}}))
+		if want := "[{7}]"; err != nil || fmt.Sprint(rows) != want {
+			t.Errorf("Scan = %v, %v; want %s", rows, err, want)
 		}
 	})
 }

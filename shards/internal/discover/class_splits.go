@@ -164,44 +164,14 @@ func (s *search) doubtSplitsAmongClasses(files []source.File, dir string, relPat
 	if s.enclosingSplitDir(dir, relPaths) != "" {
 		return // train/test/ is a class
 	}
-	var heldOut []string
-	isHeldOut := map[string]bool{}
-	for _, d := range dirs {
-		for end := len(level.parent); end < len(d); {
-			name, _, _ := strings.Cut(d[end:], "/")
-			end += len(name) + 1
-			if _, seen := isHeldOut[name]; !seen {
-				isHeldOut[name] = splitname.IsHeldOut(name) && !hasNegation(name, dirs) && !strings.Contains(s.pattern, name)
-			}
-			if isHeldOut[name] {
-				heldOut = append(heldOut, d[:end])
-				break
-			}
-		}
-	}
-	if heldOut = slices.Compact(heldOut); heldOut == nil {
+	heldOut := splitname.HeldOutDirs(dirs, s.pattern)
+	if heldOut == nil {
 		return
 	}
 	training := filelist.Subtract(files, source.Filter(files, isInside(heldOut)))
-	if !slices.ContainsFunc(training, func(f source.File) bool { return format.IsMediaFile(f.Name) }) {
-		return // all samples are held out, as in cat/test and dog/test
-	}
 	s.doubt(format.Doubt{
 		Cause:        fmt.Sprintf("%s: the directory %q seems to be a split, but would be read with the training classes", s.path, path.Clean(heldOut[0])),
 		Advice:       s.adviseTrainingFiles(training),
 		MayBeHeldOut: true,
 	})
-}
-
-// hasNegation reports whether one of dirs is the opposite of name, as "1_invalid" is of "0_valid".
-func hasNegation(name string, dirs []string) bool {
-	letters := func(name string) string { return strings.Join(splitname.Words(name), "") }
-	for _, dir := range dirs {
-		for other := range strings.SplitSeq(dir, "/") {
-			if prefix, ok := strings.CutSuffix(letters(other), letters(name)); ok && slices.Contains([]string{"in", "no", "non", "not", "un"}, prefix) {
-				return true
-			}
-		}
-	}
-	return false
 }

@@ -65,7 +65,7 @@ type Options struct {
 	// if the file for a required column is missing. Unlike Wanted, Required can therefore change which rows are
 	// returned.
 	Required []string `json:"-"`
-	// Choice settles the doubts that arise when the files are read.
+	// Choice settles the doubts that arise when the files are read, and keeps the rows of an old index.
 	Choice Choice `json:"-"`
 	// Wanted lists the columns to read.
 	Wanted Wanted `json:"-"`

@@ -44,6 +44,9 @@ type pathResolver struct {
 
 	hasUndecodedNames bool // whether the name of a media file is not valid UTF-8
 	keepsPaths        bool // whether the metadata has a file_name column that is kept as text
+	// isOldIndex is format.Choice.IsOldIndex. Only a missing image then makes a row bad, and any other column that lacks a
+	// file is kept as text.
+	isOldIndex bool
 }
 
 // metadataRow identifies a row of metadata.
@@ -64,7 +67,7 @@ type mediaColumn struct {
 // newPathResolver finds the metadata columns whose paths refer to files. required lists the columns that the user
 // needs (Options.Required). If skip is not nil, rows that lack a file in such a column are passed to it and omitted.
 func newPathResolver(
-	ctx context.Context, files []source.File, blocks []*metadataBlock, required []string,
+	ctx context.Context, files []source.File, blocks []*metadataBlock, required []string, isOldIndex bool,
 	skip func(*format.RowError) error,
 ) (*pathResolver, error) {
 	l := &pathResolver{
@@ -73,6 +76,7 @@ func newPathResolver(
 		isListed:    make([]bool, len(files)),
 		refColumns:  map[string]bool{},
 		columns:     map[string]mediaColumn{},
+		isOldIndex:  isOldIndex,
 	}
 	isSample := format.MemoizeByExt(format.IsMediaFile)
 	for i, f := range files {
@@ -95,7 +99,7 @@ func newPathResolver(
 		_, missing = l.findMediaColumns(blocks)
 	}
 	main, isMainResolved := l.columns[format.FileName]
-	if err := missing[format.FileName]; err != nil && (hasImages || isMainResolved && !names[main.name]) {
+	if err := missing[format.FileName]; err != nil && (hasImages || !isOldIndex && isMainResolved && !names[main.name]) {
 		if isMainResolved { // otherwise every row would be skipped
 			err = fault.Optionf("%w; restore the file, or set Options.SkipBad to skip such rows", err)
 		}
@@ -108,12 +112,13 @@ func newPathResolver(
 				"already exists; rename the existing column", blocks[0].file.Name, name, to.name))
 			delete(l.columns, name)
 		case missing[name] == nil:
-		case isResolved:
+		case isResolved && !isOldIndex:
 			to.missing = fault.Optionf("%w; restore the file, or set Options.SkipBad to skip the rows that lack a file in column %q",
 				missing[name], to.name)
 			l.columns[name] = to
 		default:
 			format.Warn(ctx, fmt.Sprintf("%v, so column %q contains paths instead of file contents", missing[name], name))
+			delete(l.columns, name)
 		}
 	}
 	l.keepsPaths = names[format.FileName] && l.columns[format.FileName].MediaType == nil
@@ -168,7 +173,7 @@ func (l *pathResolver) skipRowsWithMissingFiles(
 			to, isResolved := l.columns[c.Name]
 			isMain, isNamed := c.Name == format.FileName, slices.Contains(required, to.name)
 			isMainImage, staysText := isMain && hasImages, to.isPathColumn && names[to.name]
-			isRequired := isMainImage || !staysText && (isMain || isNamed || len(required) == 0)
+			isRequired := isMainImage || !l.isOldIndex && !staysText && (isMain || isNamed || len(required) == 0)
 			if !isResolved || !isRequired {
 				continue
 			}

@@ -55,7 +55,7 @@ var integerExt = lazy.Regexp(`^\.(cls2?|class|index|inx|id|count)$`)
 
 // inferColumns infers the column properties from the first non-empty archive. It examines up to 256 files, or about 8
 // MiB.
-func inferColumns(ctx context.Context, files []source.File) (*tarColumns, error) {
+func inferColumns(ctx context.Context, files []source.File, choice format.Choice) (*tarColumns, error) {
 	c := &tarColumns{primaryColumn: map[mediaGroup]string{}, isImage: map[string]bool{}, isText: map[string]bool{}, isBinary: map[string]bool{}}
 	textVotes := map[string]int{}   // for each column, the number of text values minus the number of integers
 	keys := map[mediaGroup]string{} // the key of the last sample that had a file in each group
@@ -102,7 +102,7 @@ func inferColumns(ctx context.Context, files []source.File) (*tarColumns, error)
 	for i := 0; i < len(files) && count == 0; i++ {
 		// Corruption is reported later, when the rows are read. But a failed download must not change the inferred
 		// columns.
-		if err := forEachMember(source.WithPeeking(ctx), &format.File{File: files[i]}, inspect); err != nil &&
+		if err := forEachMember(source.WithPeeking(ctx), &format.File{File: files[i]}, choice, inspect); err != nil &&
 			err != errStop && source.IsRemote(files[i].Name) {
 			return nil, (&format.File{File: files[i]}).Err(err)
 		}
@@ -132,7 +132,7 @@ func datasetColumns(ctx context.Context, s *format.Set) (*tarColumns, error) {
 		}
 		return &tarColumns{primaryColumn: primary, isImage: t.Images, isText: t.Texts, isBinary: t.Raw, splitKeys: t.SplitKeys}, nil
 	}
-	c, err := inferColumns(ctx, s.Files)
+	c, err := inferColumns(ctx, s.Files, s.Choice)
 	if err == nil && s.Learned != nil {
 		s.Learned.Tar = format.SharedTar{Usual: slices.Sorted(maps.Values(c.primaryColumn)), Images: c.isImage, Texts: c.isText, Raw: c.isBinary}
 		s.Learned.Tar.SplitKeys = c.splitKeys

@@ -13,8 +13,9 @@
 //
 // A file that can't be parsed is an error only if its column is read. If some samples have a .jpg and
 // others a .png, all images go into the first sample's column, and likewise for audio and video. The folder
-// __meta__ is skipped, as is everything that package clutter lists. So are files without an extension, with a
-// warning. A hard or symbolic link has the contents of its target in the archive.
+// __meta__ is skipped, as is everything that package clutter lists, except for a caption such as license.txt
+// beside license.wav. Files without an extension are skipped with a warning. A hard or symbolic link
+// has the contents of its target in the archive.
 //
 // Concatenated archives are read to the end of the last one. Other data after an end marker is an error, and so
 // are more zeros than a writer's padding. Up to 21 KiB of padding is always accepted. Longer padding is accepted
@@ -25,6 +26,7 @@
 //   - Sample keys name both a training and a held-out split. The keys of each archive are compared with each other,
 //     and with the dataset's first samples, so the result does not depend on which other archives have been read.
 //     Callers that read every archive also compare all of them, with [FindMixedSplits].
+//   - A directory such as test/ lies among the classes of an archive.
 //   - A link's target is not in the archive, or a file is a cloud drive's placeholder.
 //   - A dot in a file's name has cut its key short.
 //   - The files of each sample are in different directories, such as images/ and labels/.

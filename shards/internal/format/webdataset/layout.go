@@ -11,6 +11,7 @@ import (
 	"strings"
 
 	"github.com/shardfeed/shardfeed/shards/internal/format"
+	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
 // layout lists the sample files of an archive, in order to compare its directories once all of them are known.
@@ -69,7 +70,7 @@ func (l *layout) findSeparatedSamples() *format.Doubt {
 	}
 	a, b, found := findComplementaryDirs(files, dirs)
 	if !found {
-		a, b, found = findMaskDirs(files, dirs)
+		a, b, found = l.findMaskDirs()
 	}
 	if !found {
 		return nil
@@ -118,49 +119,27 @@ func findComplementaryDirs(files map[string][]*listedFile, dirs []string) (a, b 
 	return "", "", false
 }
 
-// findMaskDirs returns two sibling directories that are named like images and their masks or labels, and whose files can
-// be paired.
-func findMaskDirs(files map[string][]*listedFile, dirs []string) (images, masks string, found bool) {
-	children := map[string][]string{}
-	for _, dir := range dirs {
-		parent := ""
-		for name := range strings.SplitSeq(strings.TrimSuffix(dir, "/"), "/") {
-			if names := children[parent]; len(names) == 0 || names[len(names)-1] != name {
-				children[parent] = append(names, name)
-			}
-			parent += name + "/"
-		}
+// findMaskDirs returns two directories that contain images and their masks or labels. It ignores samples of several files,
+// because they have a label of their own.
+func (l *layout) findMaskDirs() (imageDir, maskDir string, found bool) {
+	keyOf := func(name string) string {
+		dir, base := path.Split(name)
+		stem, _, _ := strings.Cut(base, ".")
+		return name[:len(dir)+len(stem)]
 	}
-	// stemsBelow also reports whether every sample is a single file. Samples with a label of their own are complete.
-	stemsBelow := func(root string) (stems map[string]bool, areSingle bool) {
-		stems, numFiles := map[string]bool{}, 0
-		for i, _ := slices.BinarySearch(dirs, root); i < len(dirs) && strings.HasPrefix(dirs[i], root); i++ {
-			for _, f := range files[dirs[i]] {
-				_, stem := f.split()
-				stems[dirs[i][len(root):]+stem] = true
-				numFiles++
-			}
-		}
-		return stems, numFiles == len(stems)
+	files, numFiles, areArrays := make([]source.File, len(l.files)), map[string]int{}, true
+	for i, f := range l.files {
+		files[i].Name = f.name
+		numFiles[keyOf(f.name)]++
+		areArrays = areArrays && (f.column == "npy" || f.column == "npz")
 	}
-	for _, parent := range slices.Sorted(maps.Keys(children)) {
-		const maxSiblings = 8 // more directories than this are classes
-		names := children[parent]
-		i := slices.IndexFunc(names, func(name string) bool { return format.IsImageDir(name) && !format.IsMaskDir(name) })
-		k := slices.IndexFunc(names, format.IsMaskDir)
-		if i < 0 || k < 0 || len(names) > maxSiblings {
-			continue
-		}
-		images, masks = parent+names[i]+"/", parent+names[k]+"/"
-		imageStems, areSingle := stemsBelow(images)
-		maskStems, _ := stemsBelow(masks)
-		canBePaired := len(imageStems) == len(maskStems) || 2*countShared(imageStems, maskStems) > len(maskStems)
-		mayBeClasses := len(names) > 2 && !format.HasMaskWord(names[k]) // as in photo, sketch and label
-		if areSingle && canBePaired && !mayBeClasses {
-			return images, masks, true
-		}
+	isSingle := func(name string) bool { return numFiles[keyOf(name)] == 1 }
+	images, masks, found := format.FindMaskDirs(files, func(f source.File) string { return f.Name }, isSingle, areArrays)
+	if found {
+		imageDir, _ = path.Split(images.Files[0].Name)
+		maskDir, _ = path.Split(masks.Files[0].Name)
 	}
-	return "", "", false
+	return imageDir, maskDir, found
 }
 
 // countShared returns the size of the intersection of two sets.

@@ -27,6 +27,9 @@ type tarMember struct {
 	kind    byte   // the entry's tar.Header.Typeflag
 	target  string // the name that a link refers to
 	segment int    // the number of end markers before the entry, if archives were concatenated
+	// captionKey is set instead of key if the entry is named like documentation. It becomes the key if another entry has
+	// that key, as license.wav has for license.txt.
+	captionKey string
 }
 
 func (m *tarMember) isLink() bool { return m.kind == tar.TypeLink || m.kind == tar.TypeSymlink }
@@ -57,19 +60,19 @@ var (
 )
 
 // forEachMember calls visit for each entry of the tar archive, in archive order.
-func forEachMember(ctx context.Context, file *format.File, visit func(tarMember) error) error {
+func forEachMember(ctx context.Context, file *format.File, choice format.Choice, visit func(tarMember) error) error {
 	in, err := file.OpenSequential(ctx)
 	if err != nil {
 		return err
 	}
 	defer in.Close()
-	return walkTar(ctx, file, in.(io.ReadSeeker), visit)
+	return walkTar(ctx, file, choice, in.(io.ReadSeeker), visit)
 }
 
-// forEachResolvedMember is like forEachMember, but gives each link the contents of its target. If groupsByKey is set,
-// it visits the files of a sample together, and orders the samples by the position of their first file. It needs random
-// access, so it copies a compressed or remote archive to a temporary file.
-func forEachResolvedMember(ctx context.Context, file *format.File, groupsByKey bool, visit func(tarMember) error) error {
+// forEachResolvedMember is like forEachMember, but gives each link the contents of its target, and each caption its key.
+// If groupsByKey is set, it visits the files of a sample together, and orders the samples by the position of their first
+// file. It needs random access, so it copies a compressed or remote archive to a temporary file.
+func forEachResolvedMember(ctx context.Context, file *format.File, choice format.Choice, groupsByKey bool, visit func(tarMember) error) error {
 	in, err := file.OpenSequential(ctx)
 	if err != nil {
 		return err
@@ -89,14 +92,21 @@ func forEachResolvedMember(ctx context.Context, file *format.File, groupsByKey b
 	}
 	defer r.Close()
 	var members []tarMember
-	first := map[string]int{}
-	err = walkTar(ctx, file, io.NewSectionReader(r, 0, size), func(m tarMember) error {
-		members = append(members, m)
-		first[m.key] = cmp.Or(first[m.key], len(members))
+	isKey := map[string]bool{}
+	err = walkTar(ctx, file, choice, io.NewSectionReader(r, 0, size), func(m tarMember) error {
+		members, isKey[m.key] = append(members, m), true
 		return nil
 	})
 	if err != nil {
 		return err
+	}
+	first := map[string]int{}
+	for i := range members {
+		m := &members[i]
+		if isKey[m.captionKey] {
+			m.key = cmp.Or(m.key, m.captionKey)
+		}
+		first[m.key] = cmp.Or(first[m.key], i+1)
 	}
 	resolveLinks(ctx, members)
 	if groupsByKey {
@@ -119,15 +129,20 @@ func forEachResolvedMember(ctx context.Context, file *format.File, groupsByKey b
 }
 
 // walkTar calls visit for each entry of archive, and of any archives that were appended to it. It reads to the end of
-// the input, so that any trailing checksum is verified.
-func walkTar(ctx context.Context, file *format.File, archive io.ReadSeeker, visit func(tarMember) error) error {
+// the input, so that any trailing checksum is verified. For an old index, it visits only what that has counted: the
+// first archive's regular files with an extension, including clutter.
+func walkTar(ctx context.Context, file *format.File, choice format.Choice, archive io.ReadSeeker, visit func(tarMember) error) error {
 	in := &positionReader{ReadSeeker: archive}
 	_, err := in.Seek(0, io.SeekCurrent)
 	isSeekable, files := err == nil, tar.NewReader(in)
-	segment, segmentBegin, previousKey := 0, int64(0), ""
+	segment, segmentBegin := 0, int64(0)
 	for ctx.Err() == nil {
 		h, err := files.Next()
 		if err == io.EOF && !in.eof { // the archive has a proper end marker
+			if choice.IsOldIndex {
+				_, err := io.Copy(io.Discard, in)
+				return explainTruncation(err)
+			}
 			hasMore, err := skipPadding(ctx, in, segmentBegin)
 			if err != nil {
 				return corruptTarError{err}
@@ -147,8 +162,11 @@ func walkTar(ctx context.Context, file *format.File, archive io.ReadSeeker, visi
 		if !isSeekable || isSparse {
 			m.offset = -1
 		}
-		m.assignToSample(ctx, previousKey)
-		previousKey = cmp.Or(m.key, previousKey)
+		if !choice.IsOldIndex {
+			m.assignToSample(ctx)
+		} else if m.key, m.column = splitMemberName(m.name); m.key == "" || m.kind != tar.TypeReg {
+			continue
+		}
 		if err := visit(m); err != nil {
 			return err
 		}
@@ -156,21 +174,35 @@ func walkTar(ctx context.Context, file *format.File, archive io.ReadSeeker, visi
 	return context.Cause(ctx)
 }
 
-// assignToSample sets m.key and m.column, unless m belongs to no sample. previousKey is the key of the last sample file.
-func (m *tarMember) assignToSample(ctx context.Context, previousKey string) {
-	parts := memberName().FindStringSubmatch(m.name)
-	if parts == nil || !m.isFile() && !m.isLink() {
+// splitMemberName returns the sample key and the column that a file's name denotes, or empty strings if it has no extension.
+func splitMemberName(name string) (key, column string) {
+	if parts := memberName().FindStringSubmatch(name); parts != nil {
+		return parts[1], strings.ToLower(parts[2])
+	}
+	return "", ""
+}
+
+// noteClutter records the correction for omitting m, if v0.12.0 read it.
+func (m *tarMember) noteClutter(ctx context.Context) {
+	if m.kind == tar.TypeReg && m.segment == 0 {
+		format.NoteCorrection(ctx, "clutter in a tar archive, such as Thumbs.db or README.txt, is no longer read")
+	}
+}
+
+// assignToSample sets m.column, and m.key or m.captionKey, unless m belongs to no sample.
+func (m *tarMember) assignToSample(ctx context.Context) {
+	key, column := splitMemberName(m.name)
+	if key == "" || !m.isFile() && !m.isLink() {
 		return
 	}
-	kind := clutter.Find(m.name).Kind
-	isCaption := kind == clutter.Documentation && parts[1] == previousKey // as license.txt is after license.jpg
-	if kind != "" && !isCaption {
-		if m.kind == tar.TypeReg && m.segment == 0 {
-			format.NoteCorrection(ctx, "clutter in a tar archive, such as Thumbs.db or README.txt, is no longer read")
-		}
+	if found := clutter.Find(m.name); found.Kind == clutter.Documentation {
+		m.captionKey, m.column = key, column
+		return
+	} else if found.Kind != "" {
+		m.noteClutter(ctx)
 		return
 	}
-	m.key, m.column = parts[1], strings.ToLower(parts[2])
+	m.key, m.column = key, column
 	if m.segment > 0 {
 		format.NoteCorrection(ctx, "concatenated tar archives are now read to their end")
 	} else if m.kind == tar.TypeGNUSparse {

@@ -58,3 +58,33 @@ func (s *skippedMembers) warn(ctx context.Context, archive string) {
 			archive, format.SummarizeNames(fmt.Sprintf("%q", s.firstOther), s.numOthers)))
 	}
 }
+
+// documentation records the members such as README.txt that have been omitted, because no earlier member had their key.
+type documentation struct {
+	keys    map[string]bool
+	unnoted []tarMember // those since the last sample file, which may yet turn out to be captions
+}
+
+// add must be called with each member. It reports whether m belongs to a sample whose caption has been omitted.
+func (d *documentation) add(ctx context.Context, m tarMember) (lacksCaption bool) {
+	switch {
+	case d.keys[m.key]:
+		return true
+	case m.key != "":
+		d.noteOmitted(ctx)
+	case m.captionKey != "":
+		if d.keys == nil {
+			d.keys = map[string]bool{}
+		}
+		d.keys[m.captionKey], d.unnoted = true, append(d.unnoted, m)
+	}
+	return false
+}
+
+// noteOmitted records the correction for the members in d.unnoted.
+func (d *documentation) noteOmitted(ctx context.Context) {
+	for _, m := range d.unnoted {
+		m.noteClutter(ctx)
+	}
+	d.unnoted = nil
+}

@@ -2,6 +2,7 @@ package webdataset
 
 import (
 	"fmt"
+	"maps"
 	"path"
 	"slices"
 	"strings"
@@ -125,6 +126,23 @@ func (d *splitDetector) addDir(dir string, elements []string) (training, heldOut
 	}
 	_, exists := d.dirHasSplit[dir]
 	return strings.TrimSuffix(dir, "/"), d.heldOutDirs[dir], exists && d.heldOutDirs[dir] != ""
+}
+
+// findHeldOutDir returns a doubt if a directory such as test/ lies among the classes, and otherwise nil. It must be called
+// after the last key has been added, since a later directory can show that the name is a class.
+func (d *splitDetector) findHeldOutDir() *format.Doubt {
+	if d.isInSplit {
+		return nil
+	}
+	heldOut := splitname.HeldOutDirs(slices.Sorted(maps.Keys(d.dirHasSplit)), "")
+	if heldOut == nil {
+		return nil
+	}
+	return &format.Doubt{
+		Cause:        fmt.Sprintf("the directory %q seems to be a split, but would be read with the training classes", path.Clean(heldOut[0])),
+		Advice:       "to read only the training data, unpack the archive and move that directory out of the dataset",
+		MayBeHeldOut: true,
+	}
 }
 
 // mixedSplitsDoubt returns the doubt for the names of a training and a held-out split. what says what they name.

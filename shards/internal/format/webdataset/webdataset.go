@@ -66,13 +66,13 @@ func open(ctx context.Context, set *format.Set) ([]format.Part, error) {
 // tarFile is one tar archive of a dataset, together with the state that is kept between reads.
 type tarFile struct {
 	*format.File
-	columns    *tarColumns
-	mode       format.Mode
-	choice     format.Choice
-	splitKeys  atomic.Pointer[[]string] // splitDetector.splitKeys of the last complete read
-	hasLinks   atomic.Bool              // whether an earlier read found a link among the sample files
-	allowsRefs atomic.Bool              // whether large files may be referenced in place instead of copied
-	isUnsorted atomic.Bool              // whether an earlier read found a sample whose files are not adjacent
+	columns     *tarColumns
+	mode        format.Mode
+	choice      format.Choice
+	splitKeys   atomic.Pointer[[]string] // splitDetector.splitKeys of the last complete read
+	mustResolve atomic.Bool              // whether an earlier read found a member that needs forEachResolvedMember
+	allowsRefs  atomic.Bool              // whether large files may be referenced in place instead of copied
+	isUnsorted  atomic.Bool              // whether an earlier read found a sample whose files are not adjacent
 }
 
 // tarReader groups the files of a tar archive into rows, during one pass over the archive.
@@ -90,8 +90,9 @@ type tarReader struct {
 	splits         *splitDetector
 	layout         layout
 	skipped        skippedMembers
+	documentation  documentation
 	segment        int  // the tarMember.segment of the previous file
-	isResolved     bool // whether links have the contents of their targets
+	isResolved     bool // whether the members come from forEachResolvedMember
 }
 
 func (t *tarFile) read(ctx context.Context, write func([]format.Column) error) error {
@@ -104,13 +105,13 @@ func (t *tarFile) read(ctx context.Context, write func([]format.Column) error) e
 	if t.allowsRefs.Load() {
 		r.sample.usesRefs = map[string]bool{}
 	}
-	r.splits, r.isResolved = newSplitDetector(t.File.File, t.columns.splitKeys), r.groupsByKey || t.hasLinks.Load()
+	r.splits, r.isResolved = newSplitDetector(t.File.File, t.columns.splitKeys), r.groupsByKey || t.mustResolve.Load()
 	visit := func(m tarMember) error { return r.addMember(ctx, m) }
 	var err error
 	if r.isResolved {
-		err = forEachResolvedMember(ctx, t.File, r.groupsByKey, visit)
+		err = forEachResolvedMember(ctx, t.File, t.choice, r.groupsByKey, visit)
 	} else {
-		err = forEachMember(ctx, t.File, visit)
+		err = forEachMember(ctx, t.File, t.choice, visit)
 	}
 	if damaged, ok := errors.AsType[corruptTarError](err); ok {
 		return rows.Err(damaged.error)
@@ -124,6 +125,7 @@ func (t *tarFile) read(ctx context.Context, write func([]format.Column) error) e
 		return err
 	}
 	t.splitKeys.Store(new(r.splits.splitKeys))
+	r.documentation.noteOmitted(ctx)
 	r.skipped.warn(ctx, t.Name)
 	r.warnAboutGrouping(ctx)
 	return rows.Flush()
@@ -137,12 +139,16 @@ func (t *tarFile) loadSplitKeys() []string {
 	return nil
 }
 
-// addMember passes m to addFile if it belongs to a sample. It returns format.ErrAgain if m is a link that can be followed
-// only by reading the archive again.
+// addMember passes m to addFile if it belongs to a sample. It returns format.ErrAgain if the archive must be read again,
+// because m is a link, or its caption has been mistaken for documentation.
 func (r *tarReader) addMember(ctx context.Context, m tarMember) error {
+	if m.captionKey != "" && (m.captionKey == r.key || r.columnsByKey[m.captionKey] != 0) {
+		m.key = m.captionKey
+	}
+	lacksCaption := r.documentation.add(ctx, m)
 	switch {
-	case m.key != "" && m.isLink() && !r.isResolved:
-		r.hasLinks.Store(true)
+	case m.key != "" && (m.isLink() || lacksCaption) && !r.isResolved:
+		r.mustResolve.Store(true)
 		return format.ErrAgain
 	case m.key == "" || m.isLink():
 		r.skipped.add(m)
@@ -168,15 +174,16 @@ func (r *tarReader) check(d *format.Doubt) error {
 	return r.choice.Check(*d)
 }
 
-// checkSamples raises the doubts that need the whole archive. They come after any doubt about held-out data, because
-// their errors suggest reading every file.
+// checkSamples raises the doubts that need the whole archive. Any doubt about held-out data comes first, because
+// the other errors suggest reading every file.
 func (r *tarReader) checkSamples(ctx context.Context) error {
 	if !r.splits.isInSplit {
 		if err := r.check(r.layout.findSplitLists()); err != nil {
 			return err
 		}
 	}
-	err := cmp.Or(r.check(r.skipped.doubt()), r.check(r.dottedKeys.doubt(r.columns.primaryColumn)), r.check(r.layout.findSeparatedSamples()))
+	err := cmp.Or(r.check(r.splits.findHeldOutDir()), r.check(r.skipped.doubt()),
+		r.check(r.dottedKeys.doubt(r.columns.primaryColumn)), r.check(r.layout.findSeparatedSamples()))
 	if err != nil {
 		return err
 	}

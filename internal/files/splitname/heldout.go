@@ -1,0 +1,63 @@
+package splitname
+
+import (
+	"path"
+	"slices"
+	"strings"
+)
+
+// HeldOutDirs returns the directories such as test/ that lie among the classes of a dataset. dirs lists the directories
+// of its samples, each of which is empty or ends in a slash. A name does not count if it occurs in pattern, by which the
+// user has selected the files, or if its opposite exists too.
+//
+// The result is nil if all samples belong to one split, as with train/control and train/test, or cat/test and dog/test.
+func HeldOutDirs(dirs []string, pattern string) (heldOut []string) {
+	parent := commonDir(dirs)
+	if slices.ContainsFunc(strings.Split(parent, "/"), func(name string) bool { return Denoted(name) != "" }) {
+		return nil
+	}
+	isHeldOut := map[string]bool{}
+	for _, dir := range dirs {
+		for end := len(parent); end < len(dir); {
+			name, _, _ := strings.Cut(dir[end:], "/")
+			end += len(name) + 1
+			if _, seen := isHeldOut[name]; !seen {
+				isHeldOut[name] = IsHeldOut(name) && !hasNegation(name, dirs) && !strings.Contains(pattern, name)
+			}
+			if isHeldOut[name] {
+				heldOut = append(heldOut, dir[:end])
+				break
+			}
+		}
+	}
+	if len(heldOut) == len(dirs) {
+		return nil
+	}
+	return slices.Compact(heldOut)
+}
+
+// commonDir returns the innermost directory that contains all of dirs.
+func commonDir(dirs []string) (parent string) {
+	for i, dir := range dirs {
+		if i == 0 {
+			parent = dir
+		}
+		for !strings.HasPrefix(dir, parent) {
+			parent, _ = path.Split(parent[:len(parent)-1])
+		}
+	}
+	return parent
+}
+
+// hasNegation reports whether one of dirs is the opposite of name, as "1_invalid" is of "0_valid".
+func hasNegation(name string, dirs []string) bool {
+	letters := func(name string) string { return strings.Join(Words(name), "") }
+	for _, dir := range dirs {
+		for other := range strings.SplitSeq(dir, "/") {
+			if prefix, ok := strings.CutSuffix(letters(other), letters(name)); ok && slices.Contains([]string{"in", "no", "non", "not", "un"}, prefix) {
+				return true
+			}
+		}
+	}
+	return false
+}
