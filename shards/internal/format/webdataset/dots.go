@@ -74,7 +74,10 @@ func (d *dottedKeyDetector) doubt(primaryColumn map[mediaGroup]string) *format.D
 	for _, f := range d.firstFiles {
 		isRare := d.counts[f.column] <= max(1, d.counts[f.lastExt()])
 		if isRare && !d.hasPlainPartner[f.column] && d.looksAccidental(f, primaryColumn) {
-			return &format.Doubt{Cause: f.describe(), Advice: "if the archive is not a WebDataset, unpack it and open the directory; otherwise, " + firstDotAdvice}
+			return &format.Doubt{
+				Cause:  f.describe(),
+				Advice: "if the archive is not a WebDataset, unpack it and open the directory; otherwise, " + firstDotAdvice,
+			}
 		}
 	}
 	return nil
