@@ -4,13 +4,9 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"path/filepath"
 	"slices"
-	"strings"
 
 	"github.com/shardfeed/shardfeed/internal/base/fault"
-	"github.com/shardfeed/shardfeed/internal/base/lazy"
-	"github.com/shardfeed/shardfeed/internal/files/splitname"
 	"github.com/shardfeed/shardfeed/internal/remote/redact"
 	"github.com/shardfeed/shardfeed/shards/internal/cache"
 	"github.com/shardfeed/shardfeed/shards/internal/discover"
@@ -26,12 +22,12 @@ func inheritTrainingCategories(categories map[string][]string, path string, opts
 	}
 	paths, train, isCertain := trainingSplit(path, opts)
 	train.Columns = slices.Sorted(maps.Keys(categories))
-	wholeWordPaths, _ := replaceWholeKeywords(path)
+	_, numWholeWords, _ := discover.TrainingPaths(path)
 	warn := func(err error) {
 		opts.Warn(fmt.Sprintf("%s: category codes may differ between splits: %v; "+
 			"specify the category names explicitly (see docs/formats/columns.md)", redact.Path(path), err))
 	}
-	for _, other := range paths {
+	for i, other := range paths {
 		found, err := findDespiteDoubts(other, &train)
 		defer source.Release(train.Context)
 		if fault.IsStorageFailure(err) {
@@ -45,7 +41,7 @@ func inheritTrainingCategories(categories map[string][]string, path string, opts
 			warn(err)
 			return
 		}
-		wasFoundBefore := opts.Split != discover.EveryFile && (other == path || slices.Contains(wholeWordPaths, other))
+		wasFoundBefore := opts.Split != discover.EveryFile && (other == path || i < numWholeWords)
 		if !wasFoundBefore {
 			noteChangedCodes(path, inherited, train, opts)
 		}
@@ -124,7 +120,7 @@ func trainingSplit(path string, opts Options) (paths []string, train Options, is
 	switch opts.Split {
 	case "train":
 	case "", discover.EveryFile:
-		paths, isCertain = trainingPaths(path)
+		paths, _, isCertain = discover.TrainingPaths(path)
 		train.Snapshot = nil
 	default:
 		paths, isCertain = []string{path}, true
@@ -133,78 +129,4 @@ func trainingSplit(path string, opts Options) (paths []string, train Options, is
 	return paths, train, isCertain
 }
 
-var (
-	errNoTrainingSplit = errors.New("the dataset has no training split")
-	heldOutPattern     = lazy.Regexp(`(?i)(?:^|[^a-z])(` + strings.Join(heldOutWords(), "|") + `)(?:$|[^a-z])`)
-	partNumberPattern  = lazy.Regexp(`-\d+-of-\d+[^./]*`)
-	partRangePattern   = lazy.Regexp(`-\d*(\*|\{[^}/]*\}|\[[^]/]*\])-of-\d+[^./]*`)
-)
-
-// heldOutWords returns the keywords that identify non-training splits in file names, such as "test".
-func heldOutWords() []string {
-	words := slices.Sorted(maps.Keys(splitname.Keywords))
-	return slices.DeleteFunc(words, func(word string) bool { return splitname.Keywords[word] == "train" })
-}
-
-// trainingPaths derives candidate paths for the training split by replacing a split keyword, such as "test", in the
-// last two elements of path. isCertain reports whether the keyword was an entire path element, ignoring its
-// extension.
-func trainingPaths(path string) (paths []string, isCertain bool) {
-	paths, isCertain = replaceWholeKeywords(path)
-	add := func(other string) {
-		if !slices.Contains(paths, other) {
-			paths = append(paths, other)
-		}
-	}
-	// A keyword inside a word, as in testset.csv, counts only if the training sibling exists.
-	names, first := splitElements(path)
-	for i := len(names) - 1; i >= first && !splitname.Has(names[i], "train"); i-- {
-		if heldOutPattern().MatchString(names[i]) {
-			continue
-		}
-		for _, name := range slices.Backward(splitname.TrainingNames(names[i])) { // the likeliest stays in names
-			names[i] = name
-			add(joinElements(names))
-		}
-	}
-	for _, other := range paths { // the training split may have another number of shards
-		add(partRangePattern().ReplaceAllString(other, "-*"))
-	}
-	return paths, isCertain
-}
-
-// replaceWholeKeywords is like trainingPaths, but replaces only the keywords that are whole words, in every usual case.
-func replaceWholeKeywords(path string) (paths []string, isCertain bool) {
-	names, first := splitElements(path)
-	for _, word := range []string{"train", "training", "Train", "TRAIN"} {
-		other := slices.Clone(names)
-		for i := len(names) - 1; i >= first; i-- {
-			name := names[i]
-			if at := heldOutPattern().FindStringSubmatchIndex(name); at != nil {
-				other[i] = name[:at[2]] + word + name[at[3]:]
-				paths = append(paths, joinElements(other))
-				isCertain = isCertain || at[2] == 0 && (at[3] == len(name) || name[at[3]] == '.')
-			} else if strings.Contains(strings.ToLower(name), "train") {
-				break
-			}
-		}
-	}
-	return paths, isCertain
-}
-
-// splitElements returns the elements of path, and the index of the first one that may name a split.
-func splitElements(path string) (names []string, first int) {
-	names = strings.Split(strings.TrimSuffix(filepath.ToSlash(path), "/"), "/")
-	first = max(0, len(names)-2)
-	if strings.HasPrefix(path, "hf://") { // never treat a host, bucket or repository name as a split
-		first = max(first, 5)
-	} else if source.IsRemote(path) {
-		first = max(first, 3)
-	}
-	return names, first
-}
-
-// joinElements joins the elements of a path, and replaces the number of a single shard with a wildcard.
-func joinElements(names []string) string {
-	return partNumberPattern().ReplaceAllString(strings.Join(names, "/"), "-*")
-}
+var errNoTrainingSplit = errors.New("the dataset has no training split")

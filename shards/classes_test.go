@@ -80,6 +80,10 @@ func TestEveryWayToOpenASplitKeepsTheTrainingLabels(t *testing.T) {
 		{insects, "val", "*", classResult{4, "ant=0 cat=2", true}},
 		{insects, "val*", "*", classResult{4, "ant=0 cat=2", true}},
 		{insects, "val/*/*.jpg", "*", classResult{4, "ant=0 cat=2", true}},
+		{insects, "{val,test}", "", classResult{6, "ant=0 cat=2", true}},
+		{insects, "{val,test}", "*", classResult{6, "ant=0 cat=2", true}},
+		{insects, "{val,test}", "val", classResult{4, "ant=0 cat=2", true}},
+		{insects, "{val,test}/*/*.jpg", "", classResult{6, "ant=0 cat=2", true}},
 		{insects, "test", "*", classResult{2, "ant=0", false}},
 		{insects, "train", "*", classResult{6, "ant=0 bee=1 cat=2", false}},
 		{insects, "", "*", classResult{12, "test=0 train=1 val=2", false}},
@@ -97,6 +101,15 @@ func TestEveryWayToOpenASplitKeepsTheTrainingLabels(t *testing.T) {
 		{photos("hard", "hard copy", "soft"), "", "", classResult{6, "hard=0 hard copy=1 soft=2", false}},
 	} {
 		checkClasses(t, inDirectory(t, c.files)+"/"+c.path, shards.Options{Split: c.split}, c.want)
+	}
+}
+
+func TestClutterInTrainingSplitIsACorrectionOnlyIfLabelsChange(t *testing.T) {
+	for clutter, isCorrected := range map[string]bool{"train/cat/@eaDir/0.jpg": false, "train/@eaDir/cat": true} {
+		dir := inDirectory(t, photos("train/cat", "train/dog", "val/dog", clutter))
+		checkClasses(t, dir, shards.Options{Split: "val"}, classResult{2, "dog=1", isCorrected})
+		checkClasses(t, dir+"/val", shards.Options{}, classResult{2, "dog=1", isCorrected})
+		checkClasses(t, dir, shards.Options{Split: "train"}, classResult{4, "cat=0 dog=1", true})
 	}
 }
 

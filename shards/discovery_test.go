@@ -144,7 +144,7 @@ func TestSplitsAreInferredFromFileNames(t *testing.T) {
 		{files: "training_data/train.csv training_data/test.csv", message: "has the splits"},
 		{files: "train/a.csv test.csv", message: "has the splits"},
 		{files: "news_train.csv news_test.csv labels.csv", message: "has the splits"},
-		{files: "news.csv news_test.csv", message: "files that belong to no split, such as news.csv.*to read all files$"},
+		{files: "news.csv news_test.csv", message: "files that belong to no split, such as news.csv.*if these are not held-out data"},
 		{files: "train.csv holdout.csv", rows: "0", message: `not read \(1 .csv\)`},
 		{files: "train.csv holdout.csv", split: "holdout", rows: "1"},
 		{files: "train.parquet test.csv", split: "test", rows: "1"},

@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/shardfeed/shardfeed/shards"
+	"github.com/shardfeed/shardfeed/shards/internal/format"
 )
 
 // heldOutCase describes a dataset, and what happens if it is opened. The files and rows are as in discoveryCase.
@@ -75,6 +76,62 @@ func TestKeywordInsideWordNeedsSibling(t *testing.T) {
 		{files: "constraint/0.png contest/0.png protest/0.png", split: "train", rows: "0:constraint0 1:contest1 2:protest2"},
 		{files: "boot/0.png tester/0.png trainer/0.png", rows: "0:boot0 1:tester1 2:trainer2"},
 	})
+}
+
+func TestOrdinaryWordsWithKeywordsOmitNoFiles(t *testing.T) {
+	checkHeldOutCases(t, []heldOutCase{
+		{files: "apple.csv banana.csv tester.csv trainer.csv yak.csv", split: "train", rows: "0 1 2 3 4"},
+		{files: "apple.csv banana.csv retest.csv retrain.csv yak.csv", rows: "0 1 2 3 4"},
+		{files: "ant/a/0.png bee/b/0.png cat/c/0.png tester/d/0.png trainer/e/0.png", rows: "0:ant0 1:bee1 2:cat2 3:tester3 4:trainer4"},
+		{files: "mytrain.csv mytest.csv notes.csv", split: "train", err: "may not denote a split", rows: "0"},
+		{files: "apple.csv tester.csv trainer.csv", split: "all", rows: "0 1 2"},
+		{files: "mytrain.csv mytest.csv sample_submission.csv", split: "train", rows: "0"},
+		{files: "trainset.csv testset.csv sample_submission.csv", split: "train", rows: "0"},
+		{files: "trainset.csv testset.csv oil.csv stores.csv holidays.csv", split: "train", rows: "0"},
+	})
+}
+
+func TestHoldoutFileIsRefused(t *testing.T) {
+	checkHeldOutCases(t, []heldOutCase{
+		{files: "reviews.csv holdout.csv", err: "holdout.csv", rows: "0"},
+		{files: "reviews.csv reviews_held_out.csv", split: "train", err: "held_out.csv", rows: "0"},
+		{files: "reviews/0.csv Holdout/0.csv", path: "*/*.csv", err: "Holdout", rows: "0"},
+		{files: "reviews.csv holdout.csv", split: "holdout", rows: "1"},
+		{files: "holdout.csv reviews.csv", split: "*", rows: "0 1"},
+		{files: "holdout_0.csv holdout_1.csv", rows: "0 1"},
+		{files: "household_output.csv reviews.csv", rows: "0 1"},
+	})
+}
+
+func TestNestedClassNamedTrainOmitsNoClasses(t *testing.T) {
+	const vehicles, people = "photos/bus/0.png photos/cat/0.png photos/train/more/0.png", "train/a/0.png train/b/0.png query/c/0.png gallery/c/0.png"
+	checkHeldOutCases(t, []heldOutCase{
+		{files: vehicles, err: "may not denote a split", rows: "2:more0"},
+		{files: vehicles, split: "train", err: "may not denote a split", rows: "2:more0"},
+		{files: vehicles, split: "*", rows: "0:bus0 1:cat1 2:train2"},
+		{files: vehicles, path: "photos", rows: "0:bus0 1:cat1 2:train2"},
+		{files: "x/" + strings.ReplaceAll(people, " ", " x/"), split: "train", rows: "0:a0 1:b1"},
+		{files: people, split: "train", err: "retrieval dataset", rows: "0:a0 1:b1"},
+		{files: "train/a/0.png train/b/0.png other/0.png", split: "train", rows: "0:a0 1:b1"},
+	})
+}
+
+func TestDoubtfulDivisionOfTableWithLogDoesNotOfferEveryFile(t *testing.T) {
+	for split, names := range map[string]string{"": "news.parquet news_test.parquet", "train": "train/a_train.parquet train/a_val.parquet"} {
+		log := ""
+		for name := range strings.FieldsSeq(names) {
+			log += fmt.Sprintf(`{"add":{"path":%q}}`+"\n", name)
+		}
+		texts := map[string]string{"_delta_log/00000000000000000000.json": log}
+		root := discoveryCase{files: names + " deleted.parquet", texts: texts}.createDatasets(t)[0]
+		_, err := shards.Open(root, shards.Options{Split: split, Cache: t.TempDir()})
+		if !errors.Is(err, format.ErrDoubt) || !strings.HasSuffix(err.Error(), `if these are not held-out data, set Options.Split to "all"`) {
+			t.Errorf("%s: got the error %v, want a doubt that offers all splits", names, err)
+		}
+		if rows, err := readFirstColumn(t, root, shards.Options{Split: "all", Cache: t.TempDir()}); rows != "0 1" || err != nil {
+			t.Errorf("%s: after following the advice, got the rows %q and the error %v", names, rows, err)
+		}
+	}
 }
 
 func TestHeldOutFileBesideOthersIsRefused(t *testing.T) {

@@ -5,13 +5,11 @@ package discover
 
 import (
 	"context"
-	"errors"
 	"fmt"
-	"io/fs"
 	"maps"
 	"path"
 	"slices"
-	"strings"
+	"sync"
 
 	"github.com/shardfeed/shardfeed/internal/base/fault"
 	"github.com/shardfeed/shardfeed/internal/files/splitname"
@@ -31,9 +29,8 @@ func (s *search) mayHaveSplitsInside(ctx context.Context, splits splitFiles) boo
 	return err == nil && f.ZippedFolder
 }
 
-// selectMembers sets d.Members and d.Classes for the zip archives in d.Files. splits contains the splits of the archives
-// themselves. unknownSplit is the error for Options.Split if it is none of them, and can only be inside the archives.
-func (s *search) selectMembers(ctx context.Context, d *Found, splits splitFiles, unknownSplit error) error {
+// searchMembers implements selectMembers, without the cache.
+func (s *search) searchMembers(ctx context.Context, d *Found, splits splitFiles, others *otherSplits, unknownSplit error) error {
 	archives, err := folder.ListArchives(ctx, d.Files)
 	if err != nil && s.Verifying && !fault.IsStorageFailure(err) {
 		return nil // verification reports the corrupt archive
@@ -53,7 +50,7 @@ func (s *search) selectMembers(ctx context.Context, d *Found, splits splitFiles,
 	if groups == nil { // the archives may contain arrays
 		return unknownSplit
 	}
-	classes, err := s.numberArchiveClasses(ctx, groups, splits)
+	classes, err := s.numberArchiveClasses(ctx, groups, splits, others)
 	if err != nil {
 		return err
 	}
@@ -97,21 +94,16 @@ func (s *search) groupArchives(archives []*folder.Archive, splits splitFiles) (g
 }
 
 // numberArchiveClasses finds the class directories of groups, and returns the classes in label order.
-func (s *search) numberArchiveClasses(ctx context.Context, groups []*archiveGroup, splits splitFiles) ([]string, error) {
+func (s *search) numberArchiveClasses(ctx context.Context, groups []*archiveGroup, splits splitFiles, others *otherSplits) ([]string, error) {
 	trainingSplit := splits.resolveName("train")
 	isTraining := func(g *archiveGroup) bool { return len(splits) > 1 && trainingSplit != "" && g.split == trainingSplit }
 	train, nonTrain, selected := map[string]bool{}, map[string]bool{}, map[string]bool{}
 	if i := slices.IndexFunc(groups, isTraining); i >= 0 {
 		groups[i].findClasses(nil, train)
 	} else if slices.ContainsFunc(groups, (*archiveGroup).mayHaveClasses) {
-		files, err := splits[trainingSplit], error(nil)
-		if len(splits) == 1 {
-			var siblings splitFiles
-			siblings, err = s.listSiblingArchives(ctx, true)
-			files = siblings.concat(siblings.names())
-		}
+		training, err := others.list(trainingArchives)
 		if err == nil {
-			err = s.addClassesOf(ctx, files, "train", nil, train)
+			err = s.addClassesOf(ctx, training.concat(training.names()), "train", nil, train)
 		}
 		if fault.IsStorageFailure(err) {
 			return nil, fmt.Errorf("shards: %s: cannot read the training split, which numbers the classes: %w", s.path, err)
@@ -140,10 +132,7 @@ func (s *search) numberArchiveClasses(ctx context.Context, groups []*archiveGrou
 	// those, and a corrupt one has no labels to agree with.
 	isNew := func(class string) bool { return !train[class] }
 	if len(train) > 0 && slices.ContainsFunc(slices.Collect(maps.Keys(selected)), isNew) {
-		heldOut := maps.Clone(splits)
-		if delete(heldOut, trainingSplit); len(splits) == 1 {
-			heldOut, _ = s.listSiblingArchives(ctx, false)
-		}
+		heldOut, _ := others.list(heldOutArchives)
 		for name, files := range heldOut {
 			_ = s.addClassesOf(ctx, files, name, train, nonTrain)
 		}
@@ -153,8 +142,8 @@ func (s *search) numberArchiveClasses(ctx context.Context, groups []*archiveGrou
 
 // archiveNamesSplit reports whether the dataset's path or its parent has a split keyword as a whole word.
 func (s *search) archiveNamesSplit() bool {
-	parent, name := (&search{path: s.path}).splitDir()
-	return splitsInName(name) != nil || splitsInName(path.Base(parent)) != nil
+	e := listableElement(s.path, "")
+	return splitsInName(e.name) != nil || splitsInName(e.outer().name) != nil
 }
 
 // addClassesOf adds to classes those of the archives among files, which form a split that may not be selected. known
@@ -176,25 +165,52 @@ func (s *search) addClassesOf(ctx context.Context, files []source.File, split st
 	return err
 }
 
-// listSiblingArchives returns the splits next to the dataset's path, such as train.zip next to test.zip, or train/ next to
-// test/images.zip. It lists either the training split, or the other held-out splits.
-func (s *search) listSiblingArchives(ctx context.Context, isTraining bool) (splitFiles, error) {
-	own := &search{path: s.path} // its last element names the split, even if it is a pattern
-	if parent, _ := own.splitDir(); len(own.trainingNames()) == 0 && !s.isDir && isSplitDirName(path.Base(parent)) {
-		own.path = parent
+// The kinds of archives that the labels of the selected ones may depend on. Each matters only if the previous one does.
+const (
+	trainingArchives = iota
+	heldOutArchives
+	numArchiveKinds
+)
+
+// otherSplits lists the archives of a dataset's other splits, at most once.
+type otherSplits struct {
+	listings [numArchiveKinds]func() (splitFiles, error)
+	numUsed  int // the number of kinds that have been passed to list
+}
+
+func (o *otherSplits) list(kind int) (splitFiles, error) {
+	o.numUsed = max(o.numUsed, kind+1)
+	return o.listings[kind]()
+}
+
+// findOtherSplits looks for the other splits in splits or, if that has no training split, next to the dataset's path, such
+// as train.zip next to test.zip, or train/ next to test/images.zip.
+func (s *search) findOtherSplits(ctx context.Context, splits splitFiles) *otherSplits {
+	trainingSplit := splits.resolveName("train")
+	if len(splits) > 1 && (trainingSplit != "" || s.isDir) {
+		heldOut := maps.Clone(splits)
+		delete(heldOut, trainingSplit)
+		return &otherSplits{listings: [...]func() (splitFiles, error){
+			trainingArchives: func() (splitFiles, error) { return splitFiles{"train": splits[trainingSplit]}, nil },
+			heldOutArchives:  func() (splitFiles, error) { return heldOut, nil },
+		}}
 	}
-	names := own.trainingNames()
-	if len(names) > 0 && !isTraining {
-		names = own.otherHeldOutNames()
+	name := s.path       // its last element names the split, even if it is a pattern
+	if len(splits) > 1 { // as in {val,test}.zip
+		name = splits[splits.names()[0]][0].Root
 	}
-	found := splitFiles{}
-	for _, name := range names {
-		files, err := source.List(ctx, strings.TrimSuffix(own.siblingPath(name), "/"))
-		if err == nil {
-			found[name] = files
-		} else if !errors.Is(err, fs.ErrNotExist) && own.isNamedLikeSplit() { // otherwise the name is only a guess
-			return nil, err
-		}
+	e := listableElement(name, "")
+	if len(e.trainingNames()) == 0 && !s.isDir && isSplitDirName(e.outer().name) {
+		e = listableElement(e.parent, "")
 	}
-	return found, nil
+	return &otherSplits{listings: [...]func() (splitFiles, error){
+		trainingArchives: sync.OnceValues(func() (splitFiles, error) { return e.listSiblingArchives(ctx, e.trainingNames()) }),
+		heldOutArchives: sync.OnceValues(func() (splitFiles, error) {
+			heldOut, err := e.listSiblingArchives(ctx, e.otherHeldOutNames())
+			if err == nil && len(splits) > 1 {
+				maps.Copy(heldOut, splits)
+			}
+			return heldOut, err
+		}),
+	}}
 }

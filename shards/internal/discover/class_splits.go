@@ -115,10 +115,45 @@ func guessSplitsBesideClasses(g splitGuess, relPaths []string) (better splitGues
 	}, relPaths), true
 }
 
-// listClassesBeside returns the training split if the dataset's path is a directory such as val that lies among the training
+// nonClassWords occur in the names of directories that accompany a training split, and are no classes.
+var nonClassWords = strings.Fields("query gallery probe unlabeled unlabelled unsup unsupervised extra pred predict prediction predictions " +
+	"inference submission public private mask masks label labels annotation annotations gt sample samples example examples")
+
+// mayOmitClasses reports whether the only split of g may be the class train with its samples in subdirectories, so that
+// the directories beside it are the other classes. relPaths lists the samples.
+func mayOmitClasses(g splitGuess, relPaths []string) bool {
+	if !slices.Equal(g.names, []string{"train"}) || g.unassigned == nil {
+		return false
+	}
+	level := newClassLevel(dirsOf(relPaths))
+	var inTraining []string
+	others := 0
+	for _, name := range level.names {
+		isNonClass := slices.ContainsFunc(splitname.Words(name), func(word string) bool { return slices.Contains(nonClassWords, word) })
+		isGeneric := splitname.Topic(name) == "" && len(splitname.Words(name)) > 0 // such as images
+		if splitname.Has(name, "train") {
+			inTraining = append(inTraining, level.subdirs[name]...)
+		} else if !isNonClass && !isGeneric && !saysHoldout(name) {
+			others++
+		}
+	}
+	lacksClasses := len(inTraining) == 1 && splitname.Topic(inTraining[0]) != ""
+	return inTraining != nil && (others > 1 || others == 1 && lacksClasses)
+}
+
+// isRetrievalDataset reports whether the directories are a training split with the queries and the gallery that evaluate
+// it, as in re-identification datasets.
+func (l classLevel) isRetrievalDataset() bool {
+	has := func(word string) bool {
+		return slices.ContainsFunc(l.names, func(name string) bool { return splitname.Topic(name) == word })
+	}
+	return has("gallery") && (has("query") || has("probe"))
+}
+
+// listClassesBeside returns the training split if e is a directory such as val that lies among the training
 // classes. To avoid listing an unrelated parent, it first checks that one of the classes of d also exists there.
-func (s *search) listClassesBeside(ctx context.Context, d *Found) ([]siblingSplit, error) {
-	parent, name := s.splitDir()
+func (e pathElement) listClassesBeside(ctx context.Context, d *Found) ([]siblingSplit, error) {
+	parent, name := e.parent, e.name
 	firstClass := slices.Min(slices.Collect(maps.Keys(outermostDirs(d.Files))))
 	if splitOfDir(name) == "" || len(listSibling(ctx, parent+firstClass+"/", d.Format).samples) == 0 {
 		return nil, nil // runSearch reports a storage failure
@@ -152,9 +187,18 @@ func (s *search) doubtSplitsAmongClasses(files []source.File, dir string, relPat
 		}
 	}
 	for _, name := range level.names {
-		if level.repeatsClasses(name) && splitOfDir(name) == "train" {
+		if splitOfDir(name) != "train" {
+			continue
+		}
+		reason := ""
+		if level.repeatsClasses(name) {
+			reason = "it contains classes that also lie beside it"
+		} else if level.isRetrievalDataset() {
+			reason = "it lies beside the queries and the gallery of a retrieval dataset"
+		}
+		if reason != "" {
 			s.doubt(format.Doubt{
-				Cause:        fmt.Sprintf("%s: the directory %q seems to be a split, because it contains classes that also lie beside it", s.path, name),
+				Cause:        fmt.Sprintf("%s: the directory %q seems to be a split, because %s", s.path, name, reason),
 				Advice:       s.adviseTrainingFiles(source.Filter(files, isInside([]string{level.parent + name + "/"}))),
 				MayBeHeldOut: true,
 			})

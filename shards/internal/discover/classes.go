@@ -41,7 +41,9 @@ func (s *search) assignClasses(ctx context.Context, d *Found, splits splitFiles,
 		if !found.haveSameLabels(classes, outermost) {
 			format.NoteCorrection(ctx, `the split "*" now has the same classes and labels as the other ways to open these files`)
 		}
-	} else if found.hasNewSibling && !found.haveSameLabels(classes, slices.Sorted(maps.Keys(found.selected))) {
+	} else if !found.wasTrainingOverlooked {
+		found.noteClutterClasses(ctx, classes)
+	} else if !found.haveSameLabels(classes, slices.Sorted(maps.Keys(found.selected))) {
 		format.NoteCorrection(ctx, "the classes now have the labels of the training split")
 	}
 	d.Files, d.Classes = found.files, classes
@@ -89,13 +91,17 @@ type classSets struct {
 	files           []source.File // the selected files, each with the parent of its class directory as its Root
 	selected        map[string]bool
 	train, nonTrain map[string]bool
-	// hasNewSibling indicates that v0.12.0 overlooked the training split, because it is named like trainset or has a broken link.
-	hasNewSibling bool
+	// wasTrainingOverlooked indicates that v0.12.0 did not find the training split next to the dataset's path, for example
+	// because it is named like trainset or has a broken link.
+	wasTrainingOverlooked bool
+	trainingRoots         map[string]bool // the parents of the training split's class directories
+	trainingClutter       []source.File   // the files that the listing of the training split has skipped
 }
 
 // findClasses returns the classes of d.Files and of the dataset's other splits, which may lie next to its path.
 func (s *search) findClasses(ctx context.Context, d *Found, splits splitFiles, dir string) classSets {
 	found := classSets{files: d.Files, selected: map[string]bool{}, train: map[string]bool{}, nonTrain: map[string]bool{}}
+	found.trainingRoots = map[string]bool{}
 	own := s
 	if root := d.Files[0].Root; !s.isDir && s.isOneSplit() && !slices.ContainsFunc(d.Files, func(f source.File) bool { return f.Root != root }) {
 		if name := filepath.Base(root); len(splitsInName(name)) > 0 || isCompoundHeldOut(name) {
@@ -117,31 +123,42 @@ func (s *search) findClasses(ctx context.Context, d *Found, splits splitFiles, d
 		}
 		for _, f := range files {
 			into[classes[f.Name].name] = true
+			if isTraining {
+				found.trainingRoots[classes[f.Name].root] = true
+			}
 		}
 	}
 	var siblings []siblingSplit
-	if len(splits) == 1 && own.trainingPaths() != nil && len(outermostDirs(d.Files)) > 0 {
+	splitDir, hasSeveralDirs := own.splitDir(), false
+	if len(splits) > 1 || len(splitDir.trainingNames()) == 0 {
+		splitDir, hasSeveralDirs = own.firstHeldOutDir(), true
+	}
+	if len(splitDir.trainingNames()) > 0 && len(outermostDirs(d.Files)) > 0 {
 		var failure error
-		siblings, failure = own.listSiblingSplits(ctx, d.Format)
-		found.hasNewSibling = len(siblings) > 0 && (!own.isNamedLikeSplit() || siblings[0].hasBrokenLinks)
+		siblings, failure = splitDir.listSiblingSplits(ctx, d.Format)
+		found.wasTrainingOverlooked = len(siblings) > 0 && (hasSeveralDirs || !splitDir.isNamedLikeSplit() || siblings[0].hasBrokenLinks)
 		if hasTraining := len(siblings) > 0 && siblings[0].isTraining; !hasTraining && failure == nil {
 			var training []siblingSplit
-			if training, failure = own.listClassesBeside(ctx, d); training != nil {
-				siblings, found.hasNewSibling = append(training, siblings...), true
+			if training, failure = splitDir.listClassesBeside(ctx, d); training != nil {
+				siblings, found.wasTrainingOverlooked = append(training, siblings...), true
 			}
 		}
 		if failure != nil {
 			s.doubtLabelsWithoutTraining(ctx, d, failure)
 		}
 	}
+	found.trainingClutter = source.Filter(s.clutter, func(f *source.File) bool { return splitname.Has(s.relPath(*f), "train") })
 	for _, split := range siblings {
+		if split.isTraining {
+			found.trainingClutter = slices.Concat(found.trainingClutter, split.clutter)
+		}
 		sibling := newSearch(split.path, split.samples)
 		representatives, _ := sibling.pickRepresentatives(splitFiles{"train": sibling.files})
 		add(split.isTraining, representatives["train"], sibling.classesByFile(representatives, "", maps.Clone(found.train)))
 	}
 	classes := own.classesByFile(samples, dir, maps.Clone(found.train))
-	if len(siblings) > 0 && !own.isNamedLikeSplit() && !sharesClass(found.train, classes) { // pretrain/ is unrelated to pretest/
-		siblings, found.hasNewSibling = nil, false
+	if len(siblings) > 0 && !splitDir.isNamedLikeSplit() && !sharesClass(found.train, classes) { // pretrain/ is unrelated to pretest/
+		siblings, found.wasTrainingOverlooked = nil, false
 		clear(found.train)
 		clear(found.nonTrain)
 	}

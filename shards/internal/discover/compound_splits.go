@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"github.com/shardfeed/shardfeed/internal/files/splitname"
+	"github.com/shardfeed/shardfeed/shards/internal/discover/filelist"
 )
 
 // nameAtDepth is a file or directory name, with the number of directories above it.
@@ -132,5 +133,44 @@ func (s *search) guessCompoundSplits(g splitGuess, dir string, relPaths []string
 		}
 		return better, better.unassigned == nil && !s.isInOneSplit(dir, relPaths)
 	}
-	return better, true
+	if len(g.names) > 0 || !compounds.mayBeOrdinaryWords() {
+		return better, true
+	}
+	const minOrdinaryNames = 3
+	others := countOtherTopics(better.unassigned, filelist.CommonDir(relPaths))
+	better.mayOmitData = others > 0
+	return better, others == 0 || others < minOrdinaryNames && s.Split != allSplits
+}
+
+// mayBeOrdinaryWords reports whether nothing sets the keywords apart from the letters around them, as in trainer and
+// retest. A generic word does so in trainset, and a capital letter in newsTrain.
+func (c compoundNames) mayBeOrdinaryWords() bool {
+	isSetApart := func(slot splitname.Slot) bool {
+		ending := strings.TrimSuffix(slot.After, strings.TrimLeft(slot.After, "abcdefghijklmnopqrstuvwxyz"))
+		return beginsWord(slot) && splitname.Topic(ending) == ""
+	}
+	for n := range c {
+		name := n.name
+		if stem, _, _ := strings.Cut(name, "."); stem == strings.ToUpper(stem) {
+			name = strings.ToLower(name)
+		}
+		if slices.ContainsFunc(splitname.Slots(name), isSetApart) {
+			return false
+		}
+	}
+	return true
+}
+
+// countOtherTopics returns the number of topics among the files and directories in parent that contain relPaths. A
+// competition's sample submission does not count, because it is no data.
+func countOtherTopics(relPaths []string, parent string) int {
+	topics, last := map[string]bool{}, ""
+	for _, rel := range relPaths {
+		name, _, _ := strings.Cut(rel[len(parent):], "/")
+		if name != last && !strings.Contains(strings.ToLower(name), "submission") {
+			topics[splitname.Topic(name)] = true
+		}
+		last = name
+	}
+	return len(topics)
 }

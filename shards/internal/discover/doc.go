@@ -24,7 +24,7 @@
 //  5. It validates the result, for example against the log of a Delta table (tables.go), and finds the
 //     classes of an image folder (classes.go).
 //  6. If the files are zip archives, it repeats steps 3 to 5 for their members, and passes that selection to the
-//     reader as Found.Members (archives.go, members.go).
+//     reader as Found.Members (archives.go, members.go). The result is cached (archives_cache.go).
 //
 // For example, suppose that a directory contains README.md, train-0.csv, train-1.csv and test-0.csv. With
 // Options.Split set to "train", Find returns the two training files and the format csv. Without a split, it

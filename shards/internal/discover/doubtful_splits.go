@@ -10,7 +10,6 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/shardfeed/shardfeed/internal/base/fault"
 	"github.com/shardfeed/shardfeed/internal/encoding/stabletext"
 	"github.com/shardfeed/shardfeed/internal/files/slashpath"
 	"github.com/shardfeed/shardfeed/internal/files/splitname"
@@ -199,16 +198,24 @@ func hasTrainingDir(relPaths []string) bool {
 	return slices.ContainsFunc(newClassLevel(dirsOf(relPaths)).names, func(name string) bool { return splitname.Denoted(name) == "train" })
 }
 
-// checkSelection returns an error if Options.Split omits files because of keywords that may not denote splits.
-func (s *search) checkSelection(g splitGuess, data dataListing) error {
-	var requested []string
+// requestedSplits returns the splits of g that Options.Split selects, or nil if one has a custom name or does not exist.
+func (s *search) requestedSplits(g splitGuess) (requested []string) {
+	if s.Split == "" && len(g.names) == 1 {
+		return g.names
+	}
 	for name := range strings.SplitSeq(s.Split, "+") {
 		split := keywords[strings.TrimSpace(name)]
 		if !slices.Contains(g.names, split) {
-			return nil // the split has a custom name, or does not exist
+			return nil
 		}
 		requested = append(requested, split)
 	}
+	return requested
+}
+
+// checkSelection raises a doubt if Options.Split omits files because of keywords that may not denote splits.
+func (s *search) checkSelection(g splitGuess, data dataListing) error {
+	requested := s.requestedSplits(g)
 	isRequested := func(split string) bool { return slices.Contains(requested, split) }
 	isRequestedDir := func(name string) bool { return isRequested(splitname.Denoted(name)) && !mayContainAllSplits(name) }
 
@@ -227,31 +234,39 @@ func (s *search) checkSelection(g splitGuess, data dataListing) error {
 	if !isDoubtful && (data.filePerSample || !g.mayAllBeTraining()) {
 		return nil
 	}
+	return s.doubtSelection(g, data)
+}
 
+// doubtSelection raises a doubt if the requested splits of g omit some of the data files.
+func (s *search) doubtSelection(g splitGuess, data dataListing) error {
+	requested := s.requestedSplits(g)
+	if requested == nil || s.isExplicitFileList() {
+		return nil
+	}
+	isRequested := func(split string) bool { return slices.Contains(requested, split) }
 	var selected []source.File
-	selectedName, omittedPath := "", ""
+	var omitted []string
+	selectedName := ""
 	for i, rel := range data.relPaths {
 		if splits, element := g.rule(rel); slices.ContainsFunc(splits, isRequested) {
 			selected, selectedName = append(selected, data.rowFiles[i]), cmp.Or(selectedName, element)
 		} else {
-			omittedPath = cmp.Or(omittedPath, rel)
+			omitted = append(omitted, rel)
 		}
 	}
-	if omittedPath == "" {
+	if omitted == nil {
 		return nil
 	}
-	everything := fmt.Sprintf("set Options.Split to %q", EveryFile)
-	if parent := data.dir + filelist.CommonDir(data.relPaths); parent != "" && s.isDir { // EveryFile would read parent as the only class
-		everything = fmt.Sprintf("open '%s' and %s", s.escape(s.base+path.Clean(parent)), everything)
-	}
-	onlySplit := "move them into a directory of their own, and open that"
+	way := "move them into a directory of their own, and open that"
 	if p := s.patternFor(selected); len(p) < len(s.path)+maxSuggestion {
-		onlySplit = fmt.Sprintf("open '%s'", p)
+		way = fmt.Sprintf("open '%s'", p)
 	}
-	return fault.Optionf("shards: %s: the split %q would have only %d of the %d files, and omit others such as %s, "+
-		"because it is selected by a word in names such as %s, which may not denote a split; "+
-		"to read those files alone, %s; if the others are not held-out data, %s",
-		s.path, s.Split, len(selected), len(data.relPaths), omittedPath, selectedName, onlySplit, everything)
+	return s.doubtDivision(data, format.Doubt{
+		Cause: fmt.Sprintf("%s: the split %q is selected by a word in names such as %s, which may not denote a split, "+
+			"so it would have only %d of the %d files, and omit the others", s.path, cmp.Or(s.Split, requested[0]), selectedName, len(selected), len(data.relPaths)),
+		Files:  omitted,
+		Advice: "to read the split's files alone, " + way,
+	})
 }
 
 // doubtHeldOutData raises the doubts about a config whose files are all read as training data. g is their division by
@@ -264,8 +279,33 @@ func (s *search) doubtHeldOutData(g splitGuess, data dataListing) {
 		s.doubtSplitsAmongClasses(data.files, data.dir, data.relPaths)
 	} else if len(g.names) > 0 && !g.namesNoHeldOutData() && !s.pathNamesSplits(g.names) && !haveFreeNames(g.unassigned) {
 		s.doubtNamedFiles(g, data)
+	} else if !saysHoldout(s.pattern) {
+		s.doubtHoldoutFiles(data)
 	}
 	s.doubtSplitLists(filelist.Subtract(data.files, data.read), data.filePerSample)
+}
+
+// saysHoldout reports whether a path contains a word such as holdout or held_out.
+func saysHoldout(name string) bool {
+	words := " " + strings.Join(splitname.Words(name), " ") + " "
+	return slices.ContainsFunc([]string{" holdout ", " heldout ", " hold out ", " held out ", " holdoutset ", " heldoutset "},
+		func(word string) bool { return strings.Contains(words, word) })
+}
+
+// doubtHoldoutFiles raises a doubt if files such as holdout.csv are read together with others.
+func (s *search) doubtHoldoutFiles(data dataListing) {
+	parent := data.dir + filelist.CommonDir(data.relPaths)
+	heldOut := source.Filter(data.read, func(f *source.File) bool { return saysHoldout(strings.TrimPrefix(s.relPath(*f), parent)) })
+	training := filelist.Subtract(data.read, heldOut)
+	if len(heldOut) == 0 || len(training) == 0 || haveFreeNames(data.relPaths) {
+		return
+	}
+	s.doubt(format.Doubt{
+		Cause:        fmt.Sprintf("%s: files such as %s would be read together with names that suggest held-out data", s.path, s.relPath(training[0])),
+		Files:        namesOf(heldOut),
+		Advice:       s.adviseTrainingFiles(training),
+		MayBeHeldOut: true,
+	})
 }
 
 // doubtNamedFiles raises a doubt because files with a split keyword in their names, such as final_test.csv, are read

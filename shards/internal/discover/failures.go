@@ -45,6 +45,13 @@ func (l *failureLog) watch(parent context.Context) context.Context {
 	})
 }
 
+// count returns the number of storage failures so far.
+func (l *failureLog) count() int {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return len(l.failures)
+}
+
 // unreported returns the failures that neither a warning nor result mentions. result is the error of the search s,
 // which is nil if the search could not start.
 func (l *failureLog) unreported(s *search, result error) []error {

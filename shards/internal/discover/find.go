@@ -102,6 +102,7 @@ func runSearch(ctx context.Context, name string, opts Options, allConfigs bool) 
 	var failures failureLog
 	watched := failures.watch(ctx)
 	if s, err = startSearch(watched, name, opts); err == nil {
+		s.failures = &failures
 		all, err = s.find(watched, allConfigs)
 		err = s.explainByAbsentFiles(err)
 	}
@@ -183,7 +184,7 @@ func (s *search) splitsOfConfig(ctx context.Context, c config) (splitFiles, erro
 			return whole, err
 		}
 	}
-	return s.inferSplits(ctx, c.files, c.Dir)
+	return s.inferSplits(ctx, c.files, cmp.Or(c.Dir, s.ordinaryWrapper()))
 }
 
 // findInConfig selects the files to read from config c, detects their format and validates them. seen, if not nil, is

@@ -102,7 +102,16 @@ func (s *search) inferSplits(ctx context.Context, files []source.File, dir strin
 		}
 		return s.groupBySplit(data, s.withUserSplits(guess))
 	}
+	if s.Split == allSplits && len(guess.names) > 0 && guess.unassigned != nil && s.hasTableLog(s.filesOfSplit(data, guess.rule, "")) {
+		s.noteOtherSelection(ctx, byKeywords(), singleSplit, data, `the split "all" now includes a table's files that belong to no split`)
+		return singleSplit, nil
+	}
 	if better, reason := s.improveGuess(guess, data); reason != "" {
+		if better.mayOmitData {
+			if err := s.doubtSelection(better, data); err != nil {
+				return nil, err
+			}
+		}
 		splits := s.groupBySplit(data, s.withUserSplits(better))
 		s.noteOtherSelection(ctx, byKeywords(), splits, data, reason)
 		return splits, s.checkUnassigned(better, data)
@@ -115,6 +124,11 @@ func (s *search) inferSplits(ctx context.Context, files []source.File, dir strin
 	case err != nil:
 		return nil, err
 	case len(guess.names) > 0 && !isOrdinary:
+		if data.filePerSample && mayOmitClasses(guess, data.relPaths) {
+			if err := s.doubtSelection(guess, data); err != nil {
+				return nil, err
+			}
+		}
 		return byKeywords(), s.checkUnassigned(guess, data)
 	case len(guess.names) > 0 && s.selectsSplits():
 		if splitDir := s.enclosingSplitDir(dir, data.relPaths); splitDir != "" {
@@ -172,6 +186,7 @@ type splitGuess struct {
 	names         []string       // the split names, sorted
 	counts        map[string]int // the number of data files in each split
 	unassigned    []string       // the data files that belong to no split
+	mayOmitData   bool           // whether the keywords may be parts of ordinary words, so that unassigned belongs to the data too
 }
 
 // newGuess returns the division of relPaths by r, and marks it as unambiguous.
@@ -239,7 +254,7 @@ func (s *search) noteOtherSelection(ctx context.Context, before, after splitFile
 	}
 }
 
-// checkUnassigned returns an error if no split is selected, and the only split of g is a validation or test split beside
+// checkUnassigned raises a doubt if no split is selected, and the only split of g is a validation or test split beside
 // files that belong to no split.
 func (s *search) checkUnassigned(g splitGuess, data dataListing) error {
 	if s.Split != "" || len(g.names) != 1 || g.unassigned == nil {
@@ -256,9 +271,20 @@ func (s *search) checkUnassigned(g splitGuess, data dataListing) error {
 	if !isHeldOut {
 		return nil
 	}
-	return fault.Optionf("shards: dataset %s has both a %q split and files that belong to no split, such as %s; %s; "+
-		"to read the split, set Options.Split to %[2]q; if these are not held-out data, set Options.Split to %[5]q to read all files",
-		s.path, g.names[0], g.unassigned[0], s.adviseTrainingFiles(s.filesOfSplit(data, g.rule, "")), EveryFile)
+	return s.doubtDivision(data, format.Doubt{
+		Cause:  fmt.Sprintf("dataset %s has both a %q split and files that belong to no split, such as %s", s.path, g.names[0], g.unassigned[0]),
+		Advice: fmt.Sprintf("%s; to read the split, set Options.Split to %q", s.adviseTrainingFiles(s.filesOfSplit(data, g.rule, "")), g.names[0]),
+	})
+}
+
+// doubtDivision raises a doubt about whether the files of data have splits at all. Unlike other doubts, it is settled at
+// once, because reading exactly these files means all of them, and not those of the selected split.
+func (s *search) doubtDivision(data dataListing, doubt format.Doubt) error {
+	doubt.MayBeHeldOut = true
+	if s.doubt(doubt); s.Verifying {
+		return nil
+	}
+	return s.settleDoubts(&Found{Files: data.files, Choice: s.newChoice(nil, data.files)})
 }
 
 // filesOfSplit returns the data files that r assigns to split, or to no split if split is empty.
@@ -322,9 +348,8 @@ func (s *search) mayHaveSplits(files []source.File, dir string) bool {
 		rel := s.relPath(files[i])
 		changed := rel[max(0, filelist.CommonPrefixLen(last, rel)-3):]
 		found, last = mayHaveKeyword(changed) || strings.Contains(changed, "-of-") || mayNameSplitList(changed), rel
-		if !found && strings.IndexByte(changed, '/') >= 0 { // holdout/ or held_out/
-			dir := strings.ToLower(path.Dir(rel))
-			found = strings.Contains(dir, "out") && (strings.Contains(dir, "hold") || strings.Contains(dir, "held"))
+		if !found && (strings.Contains(changed, "out") || strings.Contains(changed, "Out") || strings.Contains(changed, "OUT")) {
+			found = saysHoldout(rel)
 		}
 	}
 	return found

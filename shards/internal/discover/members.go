@@ -11,6 +11,7 @@ import (
 
 	"github.com/shardfeed/shardfeed/internal/base/fault"
 	"github.com/shardfeed/shardfeed/internal/files/clutter"
+	"github.com/shardfeed/shardfeed/internal/files/splitname"
 	"github.com/shardfeed/shardfeed/shards/internal/discover/filelist"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 	"github.com/shardfeed/shardfeed/shards/internal/format/array"
@@ -121,6 +122,30 @@ func (g *archiveGroup) list() ([]source.File, error) {
 		return at.archive.Read(ctx, at.member)
 	}
 	return source.ListMembers(g.root, source.Sorted(members), format.MemoizeByExt(format.IsMediaFile), read), nil
+}
+
+// ordinaryWrapper returns the directory that wraps all samples of an archive, if its name has a validation or test keyword
+// among other words, like dev_photos/. That is the name of the dataset, unless Options.Split asks for the keyword. A name
+// such as test_images/ remains a split.
+func (s *search) ordinaryWrapper() string {
+	if s.unpacking == nil {
+		return ""
+	}
+	samples := format.FilterByName(s.files, format.MemoizeByExt(format.IsMediaFile))
+	if len(samples) == 0 {
+		return ""
+	}
+	common := filelist.CommonDir([]string{s.relPath(samples[0]), s.relPath(samples[len(samples)-1])}) // the files are sorted
+	wrapper, end := "", 0
+	for name := range strings.SplitSeq(common, "/") {
+		split := splitOfDir(name)
+		if splitname.IsHeldOut(name) || split == "train" || split != "" && splitname.Has(s.Split, split) {
+			break
+		} else if end += len(name) + 1; split != "" {
+			wrapper = common[:end]
+		}
+	}
+	return wrapper
 }
 
 // isListedAsData reports whether a file at the relative path rel would be listed as data.

@@ -7,8 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"maps"
-	"path"
 	"slices"
 	"strings"
 	"sync"
@@ -20,66 +18,47 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
-// splitDir returns the parent and the name of the last element of the dataset's path that has no wildcard. name is empty
-// if that element has no siblings to look for.
-func (s *search) splitDir() (parent, name string) {
-	dir := strings.TrimSuffix(strings.TrimSuffix(s.path, s.pattern), "/")
-	if abs, err := slashpath.Abs(dir); err == nil && !source.IsRemote(dir) {
-		dir = abs
+// listableElement is like lastElement for a path whose siblings will be listed. It resolves "." and "..".
+func listableElement(p, rest string) pathElement {
+	if strings.HasPrefix(p, "http") && source.IsRemote(p) {
+		return pathElement{}
+	} else if abs, err := slashpath.Abs(p); err == nil && !source.IsRemote(p) {
+		p = abs
 	}
-	parent, name = path.Split(dir)
-	isBucket := source.IsRemote(dir) && strings.Count(parent, "/") < 3
-	isRepository := strings.HasPrefix(dir, "hf://") && strings.Count(parent, "/") < 5
-	if strings.HasPrefix(dir, "http") || isBucket || isRepository {
-		return "", "" // do not look in other buckets or repositories
+	return lastElement(p, rest)
+}
+
+// splitDir returns the last element of the dataset's path that has no wildcard.
+func (s *search) splitDir() pathElement {
+	if s.files[0].IsMember() { // selectMembers looks for the other archives
+		return pathElement{}
 	}
-	return parent, name
+	return listableElement(strings.TrimSuffix(s.path, s.pattern), "/"+s.pattern)
 }
 
-// isNamedLikeSplit reports whether the dataset's directory has one split's keyword as a whole word, like val2017.
-func (s *search) isNamedLikeSplit() bool {
-	_, name := s.splitDir()
-	return len(splitsInName(name)) == 1
-}
-
-// isCompoundHeldOut reports whether a word of name begins with a validation or test keyword, as in testset or MyTestData.
-// Unlike the keyword in medieval, such a one is worth a request for the training split.
-func isCompoundHeldOut(name string) bool {
-	return slices.ContainsFunc(splitname.Slots(name), func(slot splitname.Slot) bool { return slot.Split() != "train" && beginsWord(slot) })
-}
-
-func beginsWord(slot splitname.Slot) bool {
-	isLower := func(c byte) bool { return 'a' <= c && c <= 'z' }
-	return slot.Before == "" || !isLower(slot.Keyword[0]) || !isLower(slot.Before[len(slot.Before)-1]|0x20)
-}
-
-// trainingNames returns the names that the training split next to the dataset's directory may have.
-func (s *search) trainingNames() []string {
-	parent, name := s.splitDir()
-	names := splitname.TrainingNames(name)
-	if len(s.files) > 0 && s.files[0].IsMember() { // selectMembers looks for the other archives
-		return nil
-	} else if s.isNamedLikeSplit() {
-		return slices.DeleteFunc(names, func(name string) bool { return !splitname.Has(name, "train") })
-	} else if source.IsRemote(parent) && !isCompoundHeldOut(name) {
-		return nil
+// firstHeldOutDir returns the first of the directories that a pattern such as data/{val,test} matches, if all of them are
+// held-out splits with classes.
+func (s *search) firstHeldOutDir() pathElement {
+	if s.isDir {
+		return pathElement{}
 	}
-	return names
-}
-
-// siblingPath returns the dataset's path with name in place of its directory's name.
-func (s *search) siblingPath(name string) string {
-	parent, _ := s.splitDir()
-	return parent + name + "/" + s.pattern
-}
-
-// trainingPaths returns the paths that the training split may have, such as data/train2017/ for data/val2017. It is empty
-// for the training split itself, whose labels do not depend on other splits.
-func (s *search) trainingPaths() (paths []string) {
-	for _, name := range s.trainingNames() {
-		paths = append(paths, s.siblingPath(name))
+	var names []string
+	for _, f := range s.files {
+		name, _, isDir := strings.Cut(s.relPath(f), "/")
+		if !isDir || names != nil && name == names[len(names)-1] {
+			continue
+		}
+		isVariant := splitOfDir(name) != "" && splitOfDir(name) != "train" && (names == nil || splitname.Topic(name) == splitname.Topic(names[0]))
+		if !isVariant && !splitname.IsHeldOut(name) {
+			return pathElement{}
+		}
+		names = append(names, name)
 	}
-	return paths
+	if len(names) < 2 || outermostDirs(s.files)[names[0]] {
+		return pathElement{}
+	}
+	i := max(0, slices.IndexFunc(names, func(name string) bool { return !saysHoldout(name) }))
+	return listableElement(s.base+names[i], "/")
 }
 
 // A siblingSplit is a directory of media files next to the dataset's directory.
@@ -87,18 +66,19 @@ type siblingSplit struct {
 	path           string
 	isTraining     bool
 	samples        []source.File
+	clutter        []source.File
 	hasBrokenLinks bool
 	err            error // why the directory cannot be listed; nil if it does not exist
 }
 
-// listSiblingSplits returns the other splits next to the dataset's path, beginning with the training split. The error says
-// why the training split, which may exist, cannot be listed. s.trainingNames must not be empty.
-func (s *search) listSiblingSplits(ctx context.Context, f *format.Format) ([]siblingSplit, error) {
+// listSiblingSplits returns the other splits next to e, beginning with the training split. The error says
+// why the training split, which may exist, cannot be listed.
+func (e pathElement) listSiblingSplits(ctx context.Context, f *format.Format) ([]siblingSplit, error) {
 	list := func(names []string, isTraining bool) (found []siblingSplit, failure error) {
 		splits := make([]siblingSplit, len(names))
 		var group sync.WaitGroup
 		for i, name := range names {
-			group.Go(func() { splits[i] = listSibling(ctx, s.siblingPath(name), f) })
+			group.Go(func() { splits[i] = listSibling(ctx, e.siblingPath(name), f) })
 		}
 		group.Wait()
 		for _, split := range splits {
@@ -110,42 +90,47 @@ func (s *search) listSiblingSplits(ctx context.Context, f *format.Format) ([]sib
 		}
 		return found, failure
 	}
-	training, failure := list(s.trainingNames(), true)
+	training, failure := list(e.trainingNames(), true)
 	if len(training) > 0 {
 		failure = nil
-	} else if !s.isNamedLikeSplit() && source.IsRemote(s.path) { // a bucket may deny access to a name that does not exist
+	} else if !e.isNamedLikeSplit() && source.IsRemote(e.parent) { // a bucket may deny access to a name that does not exist
 		return nil, nil
-	} else if !s.isNamedLikeSplit() {
+	} else if !e.isNamedLikeSplit() {
 		return nil, failure
 	}
 	// The other held-out splits decide only the labels of classes that the training split lacks, and runSearch reports a
 	// storage failure.
-	heldOut, _ := list(s.otherHeldOutNames(), false)
+	heldOut, _ := list(e.otherHeldOutNames(), false)
 	return append(training, heldOut...), failure
 }
 
-// otherHeldOutNames returns the names that other validation or test splits next to the dataset's directory may have.
-func (s *search) otherHeldOutNames() (names []string) {
-	_, own := s.splitDir()
-	slots := splitname.Slots(s.trainingNames()[0])
-	i := slices.IndexFunc(slots, func(slot splitname.Slot) bool { return slot.Split() == "train" })
-	for _, keyword := range slices.Sorted(maps.Keys(keywords)) {
-		if i >= 0 && keywords[keyword] != "train" && slots[i].Replace(keyword) != own {
-			names = append(names, slots[i].Replace(keyword))
+// listSiblingArchives returns the files of those siblings of e that exist, by their names.
+func (e pathElement) listSiblingArchives(ctx context.Context, names []string) (splitFiles, error) {
+	found := splitFiles{}
+	for _, name := range names {
+		files, err := source.List(ctx, e.siblingPath(name))
+		if err == nil {
+			found[name] = files
+		} else if !errors.Is(err, fs.ErrNotExist) && e.isNamedLikeSplit() { // otherwise the name is only a guess
+			return nil, err
 		}
 	}
-	return names
+	return found, nil
 }
 
 // listSibling lists the samples at the path name. A broken link counts as a sample, because only the names matter.
 func listSibling(ctx context.Context, name string, f *format.Format) siblingSplit {
 	var mu sync.Mutex
 	var links []string
-	files, err := source.ListAll(ctx, name, source.LostHandlers{Link: func(link string, _ error) {
-		mu.Lock()
-		defer mu.Unlock()
-		links = append(links, link)
-	}})
+	var clutter []source.File
+	files, err := source.ListAll(ctx, name, source.LostHandlers{
+		Clutter: func(skipped []source.File) { clutter = skipped },
+		Link: func(link string, _ error) {
+			mu.Lock()
+			defer mu.Unlock()
+			links = append(links, link)
+		},
+	})
 	if errors.Is(err, fs.ErrNotExist) || fault.IsAbsent(err) {
 		err = nil
 	}
@@ -156,7 +141,7 @@ func listSibling(ctx context.Context, name string, f *format.Format) siblingSpli
 	}
 	isMedia := format.MemoizeByExt(format.IsMediaFile)
 	files = source.Filter(files, func(file *source.File) bool { return !file.Hidden && isMedia(file.Name) })
-	return siblingSplit{path: name, samples: f.RowFiles(source.Sorted(files)), hasBrokenLinks: len(links) > 0, err: err}
+	return siblingSplit{path: name, samples: f.RowFiles(source.Sorted(files)), clutter: clutter, hasBrokenLinks: len(links) > 0, err: err}
 }
 
 // doubtLabelsWithoutTraining records that the labels of d may differ from those of the training split, which cannot be

@@ -66,6 +66,37 @@ func CachedMetadata(ctx context.Context, kind, name string, mount storage.Mount,
 	return loadOrRead(ctx, key, slashpath.Join(cachedir.HeadersDir(root), key), saveHeader, readWhenStable)
 }
 
+// CachedForFiles caches a result that depends on the contents of several files, until one of them changes. Unlike [Head],
+// it does so for files on a local disk too. kind must identify everything else that the result depends on.
+func CachedForFiles(ctx context.Context, kind string, files []File, read func() ([]byte, error)) ([]byte, error) {
+	requests, key := inflight.FromContext(ctx), []string{kind}
+	var mount storage.Mount
+	var version storage.Version
+	for _, f := range slices.Backward(files) { // leave mount and version at those of the first file
+		if f.wasUploaded() {
+			return read()
+		} else if IsRemote(f.Name) {
+			key = append(key, f.Name, fmt.Sprint(f.Size), f.Version())
+			continue
+		}
+		info, err := requests.Stat(ctx, f.Name)
+		if err != nil {
+			return read()
+		}
+		mount, version = requests.Mount(info), storage.VersionOf(info)
+		if version.TimeUntilStable() > 0 || isPlaceholderTime(ctx, f.Name, mount, time.Unix(0, version.Modified)) {
+			return read()
+		}
+		key = append(key, cachedir.Absolute(f.Name), fmt.Sprint(version.Size, version.Modified, version.Changed))
+	}
+	first := files[0]
+	if !IsRemote(first.Name) {
+		return CachedMetadata(ctx, digest(key...), first.Name, mount, version, read)
+	}
+	first.Name += "#" + digest(key...)
+	return Head(ctx, first, read)
+}
+
 // TrimCache evicts unused entries until the cache fits within limit, which is shards.Options.CacheSize. It does
 // nothing unless CachedMetadata has written to the cache since the last call. Headers are too small to reserve disk
 // space for individually.
