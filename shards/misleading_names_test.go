@@ -67,6 +67,18 @@ func TestSampleSubmissionIsNotTheData(t *testing.T) {
 	checkClasses(t, inDirectory(t, tree{"sample_submission.csv": table, "notes.pdf": "%PDF"}), shards.Options{}, classResult{rows: 1})
 }
 
+func TestAdviceSaysWhatEveryFileDoes(t *testing.T) {
+	dir := inDirectory(t, photos("expired", "forged", "valid"))
+	classError(t, dir, shards.Options{}, `"*", which reads "valid" as a class`)
+	checkClasses(t, dir, shards.Options{Split: "*"}, classResult{6, "expired=0 forged=1 valid=2", false})
+
+	training := zipOfTree(t, photos("ant", "bee", "cat"))
+	dir = inDirectory(t, tree{"train.zip": training[:len(training)/2], "test.zip": zipOfTree(t, photos("bee", "cat"))})
+	classError(t, dir+"/test.zip", shards.Options{}, `"*", which may give the classes other labels`)
+	writeFiles(t, dir, tree{"train.zip": training})
+	checkClasses(t, dir+"/test.zip", shards.Options{}, classResult{4, "bee=1 cat=2", true})
+}
+
 func TestAdviceCanBeFollowedInOrder(t *testing.T) {
 	symbols := photos("_", "a")
 	classError(t, inDirectory(t, symbols), shards.Options{}, "a name that begins with a letter")

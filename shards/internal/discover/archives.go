@@ -109,6 +109,7 @@ func (s *search) numberArchiveClasses(ctx context.Context, groups []*archiveGrou
 			return nil, fmt.Errorf("shards: %s: cannot read the training split, which numbers the classes: %w", s.path, err)
 		} else if err != nil {
 			s.doubt(format.Doubt{
+				Effect:    unmatchedLabels,
 				Cause:     fmt.Sprintf("%s: cannot read the training split, which numbers the classes: %v", s.path, err),
 				Advice:    "repair that archive, or move it away if it is unrelated",
 				InArchive: true,

@@ -213,7 +213,12 @@ func (s *search) doubtSplitsAmongClasses(files []source.File, dir string, relPat
 		return
 	}
 	training := filelist.Subtract(files, source.Filter(files, isInside(heldOut)))
+	effect := ""
+	if name := path.Base(heldOut[0]); heldOut[0] == level.parent+name+"/" {
+		effect = fmt.Sprintf("reads %q as a class", name)
+	}
 	s.doubt(format.Doubt{
+		Effect:       effect,
 		Cause:        fmt.Sprintf("%s: the directory %q seems to be a split, but would be read with the training classes", s.path, path.Clean(heldOut[0])),
 		Advice:       s.adviseTrainingFiles(training),
 		MayBeHeldOut: true,

@@ -144,12 +144,16 @@ func listSibling(ctx context.Context, name string, f *format.Format) siblingSpli
 	return siblingSplit{path: name, samples: f.RowFiles(source.Sorted(files)), clutter: clutter, hasBrokenLinks: len(links) > 0, err: err}
 }
 
+// unmatchedLabels is the Doubt.Effect of reading a split without the classes of the training split.
+const unmatchedLabels = "may give the classes other labels than they have in training"
+
 // doubtLabelsWithoutTraining records that the labels of d may differ from those of the training split, which cannot be
 // listed because of failure.
 func (s *search) doubtLabelsWithoutTraining(ctx context.Context, d *Found, failure error) {
 	doubt := format.Doubt{
 		Cause:  fmt.Sprintf("%s: the labels may not match those of the training split, which cannot be listed: %v", s.path, failure),
 		Advice: "make the training split readable",
+		Effect: unmatchedLabels,
 	}
 	if d.Choice.Check(doubt) == nil { // choosing these files says nothing about their labels
 		format.Warn(ctx, doubt.Cause+"; "+doubt.Advice)

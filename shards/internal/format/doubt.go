@@ -16,7 +16,9 @@ type Doubt struct {
 	Files []string // the files in question, of which the error names a few
 	// Advice says how to get the right rows, other than by reading exactly the selected files. If MayBeHeldOut is
 	// set, it says how to read the training files alone.
-	Advice       string
+	Advice string
+	// Effect says what Options.Split "*" does, if that is not obvious. It is a clause that can follow "which".
+	Effect       string
 	MayBeHeldOut bool // whether the selected files may mix training data with validation or test data
 	InArchive    bool // whether the files are members of an archive, so that naming the archive settles nothing
 	AreOmitted   bool // whether Files are left out, so that reading exactly the selected files does without them
@@ -72,6 +74,9 @@ func (c Choice) adviseExactFiles(d Doubt) string {
 	way := `set Options.Split to "*"`
 	if c.ExactPath != nil {
 		way = fmt.Sprintf(`open '%s' instead, and %s`, c.ExactPath(), way)
+	}
+	if d.Effect != "" {
+		way += ", which " + d.Effect
 	}
 	if c.HasArchives && !d.MayBeHeldOut {
 		way += ", provided that the archives contain no held-out data"
