@@ -53,7 +53,7 @@ func (s *search) selectMembers(ctx context.Context, d *Found, splits splitFiles,
 	key := fmt.Sprintf("members %d %d %q %q %t %t %t %q", folder.Zips.Version, folder.Zips.ChecksVersion,
 		s.path, s.Split, s.Streaming, unknownSplit == nil, s.isDir, describeSplits(splits))
 	for numKinds := 0; ; numKinds++ {
-		encoded, err := source.CachedForFiles(ctx, key, files, func() ([]byte, error) {
+		encoded, err := source.CachedForFiles(ctx, key, files, func() ([]byte, error) { // without an entry, searchErr decides
 			if searchOnce(); searchErr != nil || ctx.Err() != nil || s.failures.count() > numFailures || len(s.doubts) > numDoubts {
 				return nil, errNotCacheable
 			}

@@ -263,7 +263,8 @@ func (s *search) doubtSelection(g splitGuess, data dataListing) error {
 	}
 	return s.doubtDivision(data, format.Doubt{
 		Cause: fmt.Sprintf("%s: the split %q is selected by a word in names such as %s, which may not denote a split, "+
-			"so it would have only %d of the %d files, and omit the others", s.path, cmp.Or(s.Split, requested[0]), selectedName, len(selected), len(data.relPaths)),
+			"so it would have only %d of the %d files, and omit the others",
+			s.path, cmp.Or(s.Split, requested[0]), selectedName, len(selected), len(data.relPaths)),
 		Files:  omitted,
 		Advice: "to read the split's files alone, " + way,
 	})
