@@ -20,7 +20,9 @@ var companionWords = strings.Fields("categories classes description dictionary i
 
 // isCompanion reports whether the relative path rel suggests a file that is not data itself.
 func isCompanion(rel string) bool {
-	isMark := func(word string) bool { return slices.Contains(companionWords, word) || slices.Contains(reportWords, word) }
+	isMark := func(word string) bool {
+		return slices.Contains(companionWords, word) || slices.Contains(reportWords, word)
+	}
 	return isSubmission(rel) || slices.ContainsFunc(splitname.Words(rel), isMark)
 }
 
