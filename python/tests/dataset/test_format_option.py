@@ -200,10 +200,9 @@ def test_warns_if_quotes_join_space_separated_lines(tmp_path):
     assert [row["f0"] for row in rows] == ["said", '"', "hi", '"']
 
 
-def test_warns_if_a_pattern_matches_one_name_with_several_extensions(tmp_path):
+def test_pattern_reads_one_name_with_several_extensions(tmp_path):
     for extension in "de", "en":
         (tmp_path / f"news.{extension}").write_text(f"{extension}\n")
-    with warns_once("may be different splits, languages or copies"):
-        assert len(Dataset(f"{tmp_path}/news.*", format="text")) == 2
-    with does_not_warn():
-        assert loaded_rows(f"{tmp_path}/news.{{de,en}}", format="text") == [{"text": "de"}, {"text": "en"}]
+    for pattern in "news.*", "news.{de,en}":
+        with does_not_warn():
+            assert loaded_rows(f"{tmp_path}/{pattern}", format="text") == [{"text": "de"}, {"text": "en"}]
