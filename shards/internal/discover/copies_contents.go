@@ -112,7 +112,7 @@ func hasRows(ctx context.Context, f *format.Format, file source.File) bool {
 		return false
 	}
 	isWhole := len(head) < 4096 // the most that format.Head returns
-	head = bytes.Trim(head, " \t\r\n")
+	head = bytes.Trim(format.DecodeBytes(head), " \t\r\n")
 	switch format.Ext(file.Name) {
 	case ".csv", ".tsv":
 		return bytes.ContainsAny(head, "\r\n") || !isWhole

@@ -71,6 +71,7 @@ func looksLikeText(ctx context.Context, f source.File) bool {
 	if err != nil || len(head) == 0 {
 		return false
 	}
+	head = format.DecodeBytes(head)
 	firstBinary := bytes.IndexFunc(head, func(r rune) bool {
 		return r == utf8.RuneError || r < ' ' && !strings.ContainsRune("\t\n\f\r", r)
 	})

@@ -2,9 +2,7 @@ package format
 
 import (
 	"bufio"
-	"bytes"
 	"context"
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"io"
@@ -220,7 +218,7 @@ func (f *File) ErrInRow(err error, row int) error {
 	return &RowError{f.Name, row, err}
 }
 
-// Head returns up to the first 4 KiB of file, after decompression. UTF-16 text is converted to UTF-8.
+// Head returns up to the first 4 KiB of file, after decompression. To read them as text, call [DecodeBytes].
 func Head(ctx context.Context, file source.File) ([]byte, error) {
 	return source.Head(ctx, file, func() ([]byte, error) { return readHead(source.WithPeeking(ctx), &File{file}) })
 }
@@ -235,10 +233,6 @@ func readHead(ctx context.Context, f *File) ([]byte, error) {
 	n, err := io.ReadFull(in, head)
 	if err != nil && !errors.Is(err, io.EOF) && !errors.Is(err, io.ErrUnexpectedEOF) {
 		return nil, f.Err(err)
-	}
-	// four zero bytes indicate a 64-bit length, not text
-	if IsUTF16(head[:n]) && (n < 12 || binary.LittleEndian.Uint32(head[4:]) != 0) {
-		return io.ReadAll(UTF8Reader(bytes.NewReader(head[:n]), n))
 	}
 	return head[:n], nil
 }

@@ -129,6 +129,7 @@ func rejectBinary(ctx context.Context, f *format.Format, files []source.File, op
 // looksBinary reports whether head, the start of a file, has NUL bytes. It tolerates up to 1% of them in valid UTF-8,
 // because scraped text and logs may contain a few.
 func looksBinary(head []byte) bool {
+	head = format.DecodeBytes(head)
 	nuls := bytes.Count(head, []byte{0})
 	if utf8.Valid(head) || text.EndsWithPartialRune(head) {
 		return nuls > max(1, len(head)/100)

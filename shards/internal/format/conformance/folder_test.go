@@ -39,7 +39,7 @@ func TestReadMediaFolders(t *testing.T) {
 	formattest.Check(t, map[string]formattest.Case{
 		"captions":                 {Files: two("a.txt", "\ufeffa red door\r\n", "b.png.txt", "two boats,at dusk"), Want: "image=<A>|<B> text=a red door|two boats,at dusk"},
 		"a caption is missing":     {Files: two("b.caption", "hill"), Want: "image=<A>|<B> text=|hill", WantMessage: "a.jpg: no matching .txt caption"},
-		"captions of Windows":      {Files: two("a.txt", "caf\xe9", "b.txt", "\xff\xfeh\x00i\x00"), Want: "image=<A>|<B> text=café|hi", WantMessage: "Windows-1252"},
+		"captions of Windows":      {Files: two("a.txt", "\xfe\xff\x00\xe9", "b.txt", "\xff\xfeh\x00i\x00"), Want: "image=<A>|<B> text=é|hi"},
 		"others beside images":     {Files: two("notes.txt", "hello", "1.wav", "", "2.wav", "", "3.wav", "", "x.ico", "I"), Want: "image=<A>|<B>"},
 		"others beside a table":    {Files: []string{"a.csv", "n\n1\n", "notes.txt", "hello", "a.wav", "W", "a.zip", "Z"}, Want: "n=1"},
 		"text beside unnamed JSON": {Files: []string{"data", `{"n":1}`, "notes.txt", "hello"}, Want: "n=1"},

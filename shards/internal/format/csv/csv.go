@@ -89,7 +89,9 @@ var newline = []byte("\n")
 // looksLikeTable reports whether head, the start of a file, is tabular: either all lines have the same number of
 // fields (at least two), or they form a space-separated matrix of numbers.
 func looksLikeTable(head []byte) bool {
-	if len(head) < 4096 { // head is the whole file, whose last line may lack a newline
+	isWholeFile := len(head) < 4096
+	head = format.DecodeBytes(head)
+	if isWholeFile { // the last line may lack a newline
 		head = ensureNewline(head)
 	}
 	if separator, all := guessSeparator(newHead(head)); all {

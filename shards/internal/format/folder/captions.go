@@ -3,16 +3,14 @@ package folder
 import (
 	"bytes"
 	"context"
-	"fmt"
-	"io"
-	"path"
+	"errors"
 	"slices"
 	"strings"
 	"unicode/utf8"
 
-	"golang.org/x/text/encoding/charmap"
 	"golang.org/x/text/unicode/norm"
 
+	"github.com/shardfeed/shardfeed/internal/base/fault"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
@@ -80,17 +78,19 @@ func addCaptionFiles(allFiles, samples []source.File) []source.File {
 	return format.FilterByName(allFiles, func(name string) bool { return read[name] })
 }
 
-// decodeCaption converts the contents of a caption file to UTF-8, and removes trailing line breaks. An invalid
-// encoding causes a warning, not an error, because the program may not use the captions.
-func decodeCaption(ctx context.Context, file *source.File, content []byte) format.Text {
-	if format.IsUTF16(content) {
-		content, _ = io.ReadAll(format.UTF8Reader(bytes.NewReader(content), len(content))) // reading memory can't fail
-	}
-	content = bytes.TrimPrefix(content, format.ByteOrderMark)
+// captionColumn is the name of the column that contains the captions.
+const captionColumn = "text"
+
+// errCaptionEncoding makes captionColumn unreadable. It does not affect the other columns.
+var errCaptionEncoding = errors.New("the caption is not valid UTF-8")
+
+// setCaption decodes the contents of a caption file, and adds them to the current row without trailing line breaks.
+func setCaption(rows *format.Rows, file *source.File, content []byte) error {
+	content = format.DecodeBytes(content)
 	if !utf8.Valid(content) {
-		format.Warn(ctx, fmt.Sprintf("%s: some captions are not valid UTF-8 and are read as Windows-1252; "+
-			"convert them to UTF-8 if they use a different encoding", path.Dir(file.Name)))
-		content, _ = charmap.Windows1252.NewDecoder().Bytes(content) // this decoder accepts any bytes
+		rows.Column(captionColumn) // keeps its place before the file name
+		return fault.Optionf("%s: %w; convert the captions from their encoding, for example with iconv -f windows-1252 -t utf-8, "+
+			"or omit %q from Options.Columns", file.Name, errCaptionEncoding, captionColumn)
 	}
-	return bytes.TrimRight(bytes.ReplaceAll(content, []byte("\r\n"), []byte("\n")), "\r\n")
+	return rows.Set(captionColumn, format.Text(bytes.TrimRight(bytes.ReplaceAll(content, []byte("\r\n"), []byte("\n")), "\r\n")))
 }

@@ -77,7 +77,7 @@ func (d *folder) open(ctx context.Context) ([]format.Part, error) {
 	}
 	if len(captions) > 0 {
 		noteCaptionsInOtherForm(ctx, files, captions)
-		d.columns = append(d.columns, format.BytesColumn("text", ipcfile.Text))
+		d.columns = append(d.columns, format.BytesColumn(captionColumn, ipcfile.Text))
 		if without := format.FilterByName(files, func(name string) bool { return captions[name] == nil }); len(without) > 0 {
 			format.Warn(ctx, fmt.Sprintf(`%s: no matching .txt caption file was found, so column "text" is empty for these samples`,
 				format.SummarizeNames(without[0].Name, len(without))))
@@ -90,7 +90,7 @@ func (d *folder) open(ctx context.Context) ([]format.Part, error) {
 	if err != nil {
 		return nil, err
 	}
-	setSample := func(ctx context.Context, i int, rows *format.Rows, contents [][]byte) (err error) {
+	setSample := func(i int, rows *format.Rows, contents [][]byte) (err error) {
 		if d.Refs {
 			err = rows.Set(m.Column, sampleRef(m, d.Files, fileIndices[i]))
 		} else {
@@ -101,16 +101,16 @@ func (d *folder) open(ctx context.Context) ([]format.Part, error) {
 			return err
 		}
 		if caption := captions[files[i].Name]; caption != nil {
-			return rows.Set("text", decodeCaption(ctx, caption, contents[len(contents)-1]))
+			return setCaption(rows, caption, contents[len(contents)-1])
 		}
-		return rows.Set("text", "")
+		return rows.Set(captionColumn, "")
 	}
-	set := func(ctx context.Context, i int, rows *format.Rows, contents [][]byte) error {
-		err := setSample(ctx, i, rows, contents)
-		if err != nil || !d.FileNames {
+	set := func(_ context.Context, i int, rows *format.Rows, contents [][]byte) error {
+		err := setSample(i, rows, contents)
+		if !d.FileNames {
 			return err
 		}
-		return setFileName(rows, relativeFileName(files[i], fileClasses[i]))
+		return cmp.Or(setFileName(rows, relativeFileName(files[i], fileClasses[i])), err) // the row outlives an unreadable caption
 	}
 	order := imageFolderOrder(files, fileClasses)
 	return d.splitIntoParts(len(files), func(row int) sample {

@@ -55,6 +55,8 @@ func (d *folder) splitIntoParts(rows int, sampleAt func(int) sample) (parts []fo
 }
 
 func (d *folder) read(ctx context.Context, n int, sampleAt func(int) sample, write func([]format.Column) error) error {
+	faults := format.ColumnErrors{}
+	write = faults.WrapWrite(write)
 	rows := format.NewRows(sampleAt(0).main.Name, func(columns []format.Column) error {
 		if len(d.classes) > 0 {
 			columns[1].Classes = d.classes // column 1 is the label
@@ -100,7 +102,10 @@ func (d *folder) read(ctx context.Context, n int, sampleAt func(int) sample, wri
 			return err
 		}
 		for _, r := range group {
-			if err := r.setColumns(ctx, r.number, rows, contents[:len(r.files)]); err != nil {
+			err := r.setColumns(ctx, r.number, rows, contents[:len(r.files)])
+			if errors.Is(err, errCaptionEncoding) {
+				faults[captionColumn] = cmp.Or(faults[captionColumn], err)
+			} else if err != nil {
 				return err
 			}
 			if err := rows.End(); err != nil {

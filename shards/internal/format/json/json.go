@@ -111,14 +111,8 @@ func open(ctx context.Context, set *format.Set) ([]format.Part, error) {
 // objectStart matches the start of an object.
 var objectStart = lazy.Regexp(`^\{\s*"`)
 
-// normalizeHead strips the byte order mark and surrounding white space from head, the first bytes of a file. It
-// converts UTF-16 by dropping zero bytes, which is correct only for ASCII characters.
-func normalizeHead(head []byte) []byte {
-	if format.IsUTF16(head) {
-		head = bytes.ReplaceAll(head[2:], []byte{0}, nil)
-	}
-	return bytes.TrimSpace(bytes.TrimPrefix(head, format.ByteOrderMark))
-}
+// normalizeHead decodes head, the first bytes of a file, and strips the surrounding white space.
+func normalizeHead(head []byte) []byte { return bytes.TrimSpace(format.DecodeBytes(head)) }
 
 // looksLikeRecords reports whether head, the start of a file, looks like JSON Lines or like a JSON array of objects.
 func looksLikeRecords(head []byte) bool {
@@ -134,7 +128,7 @@ func looksLikeRecords(head []byte) bool {
 // startsWithMultilineObject reports whether head begins with a pretty-printed JSON object, whose opening brace is on
 // a line by itself.
 func startsWithMultilineObject(head []byte) bool {
-	first, rest, _ := bytes.Cut(bytes.TrimSpace(bytes.TrimPrefix(head, format.ByteOrderMark)), newline)
+	first, rest, _ := bytes.Cut(normalizeHead(head), newline)
 	return string(bytes.TrimSpace(first)) == "{" && bytes.HasPrefix(bytes.TrimSpace(rest), []byte(`"`))
 }
 

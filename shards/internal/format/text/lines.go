@@ -10,8 +10,6 @@ import (
 	"unicode/utf8"
 
 	"golang.org/x/text/encoding"
-	"golang.org/x/text/encoding/unicode"
-	"golang.org/x/text/transform"
 
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 )
@@ -43,16 +41,11 @@ func OpenEncoded(ctx context.Context, file *format.File, e encoding.Encoding) (*
 	if err != nil {
 		return nil, err
 	}
-	var text io.Reader = in
-	if e != nil {
-		text = transform.NewReader(in, unicode.BOMOverride(e.NewDecoder()))
-	}
 	size := int(min(1<<18, 16*file.Size+1<<10)) // small files get small buffers, since there may be millions
-	l := &Lines{File: file, in: format.UTF8Reader(text, size/4), close: in.Close, buf: make([]byte, size), NextLine: 1}
+	l := &Lines{File: file, in: format.DecodeText(in, e, size/4), close: in.Close, buf: make([]byte, size), NextLine: 1}
 	if err := l.Fill(); err != nil {
 		return nil, errors.Join(err, in.Close())
 	}
-	l.Text = bytes.TrimPrefix(l.Text, format.ByteOrderMark)
 	return l, nil
 }
 
