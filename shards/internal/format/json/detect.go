@@ -9,6 +9,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/shardfeed/shardfeed/internal/base/fault"
 	"github.com/shardfeed/shardfeed/internal/base/lazy"
 )
 
@@ -20,6 +21,7 @@ type memberSummary struct {
 	numEntries     int    // the number of entries in the array or object
 	keysChecksum   uint32 // a checksum of the nested object's keys
 	hasIndexKeys   bool   // whether the nested keys look like a pandas index
+	repeatsKey     bool   // whether one of the nested values equals key
 }
 
 // indexKey matches the numbers, dates and tuples that pandas writes for an index.
@@ -31,6 +33,7 @@ var numberList = lazy.Regexp(`^\[\s*[-\d]`)
 // column names or a table schema written by pandas, it records them in l.
 func (s *tokenReader) summarizeMembers(l *fileLayout) (members []memberSummary) {
 	for key := range s.entries {
+		l.numMembers++
 		m := memberSummary{key: key, kind: s.peek(), hasIndexKeys: true}
 		if m.kind != '{' && m.kind != '[' || len(members) > maxColumns {
 			s.readValue()
@@ -46,7 +49,9 @@ func (s *tokenReader) summarizeMembers(l *fileLayout) (members []memberSummary) 
 					m.keysChecksum = crc32.Update(m.keysChecksum+1, crc32.IEEETable, []byte(inner))
 				}
 				m.hasIndexKeys = m.hasIndexKeys && (m.numEntries > 100 || indexKey().MatchString(inner))
-				switch text := s.readValue(); {
+				text := s.readValue()
+				m.repeatsKey = m.repeatsKey || string(bytes.Trim(text, `"`)) == key
+				switch {
 				case key == "columns" && m.kind == '[' && m.numEntries <= maxColumns+1:
 					name := string(text)
 					_ = json.Unmarshal(text, &name) // a non-string value keeps its JSON text
@@ -116,8 +121,9 @@ func (s *objectShape) allMembers(test func(memberSummary) bool) bool {
 }
 
 // detect determines the layout of a file that consists of a single JSON object with the given members. If isOnlyFile
-// is false, it is more inclined to treat the whole file as one row. It returns a warning if the layout is ambiguous.
-func (l *fileLayout) detect(members []memberSummary, isOnlyFile bool) (warning string) {
+// is false, it is more inclined to treat the whole file as one row. It returns a warning if the layout is only
+// probable, and an error if no layout can be assumed without losing rows or IDs.
+func (l *fileLayout) detect(members []memberSummary, isOnlyFile bool) (warning string, err error) {
 	s := newObjectShape(members)
 	l.orient = "row"
 	switch {
@@ -129,11 +135,11 @@ func (l *fileLayout) detect(members []memberSummary, isOnlyFile bool) (warning s
 		l.orient = "columns"
 		if s.hasIndexKeys {
 			return `the outer JSON keys are read as columns, as in pandas; ` +
-				`set Options.Orient to "columns" to confirm, or to "index" to read them as rows`
+				`set Options.Orient to "columns" to confirm, or to "index" to read them as rows`, nil
 		}
 	case s.allObjects && s.hasIndexKeys:
 		l.orient = "index"
-		return s.discardedKeysWarning()
+		return s.checkIntegerKeys(l.numMembers, isOnlyFile)
 	case l.isJSONLines:
 	case s.isColumnar && l.field != "":
 		l.orient = "columns"
@@ -143,12 +149,12 @@ func (l *fileLayout) detect(members []memberSummary, isOnlyFile bool) (warning s
 		if len(s.otherKeys) > 0 {
 			return fmt.Sprintf(`reading rows from key %q and ignoring keys %q; `+
 				`set Options.Field to %[1]q to confirm, or Options.Orient to "row" to read the file as one row`,
-				l.field, s.otherKeys[:min(len(s.otherKeys), 10)])
+				l.field, s.otherKeys[:min(len(s.otherKeys), 10)]), nil
 		}
 	default:
-		return s.oneRowWarning(isOnlyFile)
+		return s.checkOneRow(isOnlyFile)
 	}
-	return ""
+	return "", nil
 }
 
 // isPandasSplit reports whether the object has pandas' "split" layout, as in {"columns": ["a"], "index": [0], "data":
@@ -177,33 +183,71 @@ func (s *objectShape) hasOneListOfRows(isOnlyFile bool) bool {
 	return s.isRowWrapper && isOnlyFile && !s.isColumnar
 }
 
-// discardedKeysWarning returns a warning that integer keys are discarded when the object's members are read as rows.
-// It returns "" if every integer key equals its row index, since nothing is lost then.
-func (s *objectShape) discardedKeysWarning() string {
+// maxIndexSparsity is the largest ratio between the range of an integer index and the number of rows at which the index
+// is taken for the row numbers of a filtered or shuffled DataFrame.
+const maxIndexSparsity = 10
+
+// checkIntegerKeys examines the integer keys that are discarded when the object's numRows members are read as rows. It
+// returns an error if they are IDs that the rows lack, and a warning if they may be the row numbers of a larger table.
+func (s *objectShape) checkIntegerKeys(numRows int, isOnlyFile bool) (warning string, err error) {
+	var example string
+	var numbers []int64
+	isPadded := false
 	for i, m := range s.members {
-		if n, err := strconv.Atoi(m.key); err == nil && n != i {
-			return fmt.Sprintf(`each entry of the JSON object is read as a row, and keys such as %q are discarded; `+
-				`set Options.Orient to "index" to confirm, or store the keys inside the rows`, m.key)
+		n, err := strconv.ParseInt(m.key, 10, 64)
+		if err != nil {
+			continue
+		}
+		numbers = append(numbers, n)
+		isPadded = isPadded || len(m.key) > 1 && m.key[0] == '0'
+		if example == "" && n != int64(i) {
+			example = m.key
 		}
 	}
-	return ""
+	if example == "" || s.allMembers(func(m memberSummary) bool { return m.repeatsKey }) {
+		return "", nil
+	}
+	span := slices.Max(numbers)
+	if !isOnlyFile { // the row numbers may continue those of another file
+		span -= slices.Min(numbers)
+	}
+	const advice = `store the keys inside the rows if you need them, or set Options.Orient to "index" to read the rows without them`
+	if isPadded || span > maxIndexSparsity*int64(numRows) {
+		return "", fault.Optionf("each entry of the JSON object is a row, and keys such as %q look like IDs, which would be lost; "+advice, example)
+	}
+	return fmt.Sprintf("each entry of the JSON object is read as a row, and keys such as %q are discarded; "+advice, example), nil
 }
 
-// oneRowWarning returns a warning for an object that is read as a single row, but looks as if it contained many rows.
-// It returns "" if a single row is plausible.
-func (s *objectShape) oneRowWarning(isOnlyFile bool) string {
-	const oneRow = `the file contains a single JSON object, which is read as one row; %s; ` +
-		`if one row is intended, set Options.Orient to "row"`
+// checkOneRow examines an object that would be read as a single row. It returns an error if the object evidently
+// contains many rows, and a warning if it may. One of several files is often a single sample, even if it has lists.
+func (s *objectShape) checkOneRow(isOnlyFile bool) (warning string, err error) {
 	n := len(s.members)
-	tableOfObjects := s.allObjects && n > 1 && (isOnlyFile || s.isAligned && n*s.members[0].numEntries > manyColumns)
+	hasEntries := func(m memberSummary) bool { return m.numEntries > 0 }
+	isTableOfObjects := s.allObjects && n > 1 && (isOnlyFile || s.isAligned && n*s.members[0].numEntries > manyColumns)
+	isCertain := isOnlyFile
+	var advice string
 	switch {
-	case len(s.listKeys) > 0 && (isOnlyFile || s.isRowWrapper):
-		return fmt.Sprintf(oneRow, fmt.Sprintf("set Options.Field to the key that contains the rows, one of %q",
-			s.listKeys[:min(len(s.listKeys), 10)]))
-	case isOnlyFile && s.isColumnar, tableOfObjects:
-		return fmt.Sprintf(oneRow, `set Options.Orient to "columns" if the object's keys are columns, or to "index" if they are rows`)
-	case isOnlyFile && (s.hasIndexKeys || n > manyColumns || slices.ContainsFunc(s.members, func(m memberSummary) bool { return m.numEntries > 0 })):
-		return fmt.Sprintf(oneRow, `set Options.Field to the path of the rows, as in "result.rows", or Options.Orient to "index" if each key is a row`)
+	case len(s.listKeys) > 0 && (isOnlyFile || s.isRowWrapper || s.isCOCO()):
+		advice = fmt.Sprintf("set Options.Field to the key that contains the rows, one of %q", s.listKeys[:min(len(s.listKeys), 10)])
+		isCertain = isOnlyFile || s.isCOCO()
+	case isOnlyFile && s.isColumnar, isTableOfObjects:
+		advice = `set Options.Orient to "columns" if the object's keys are columns, or to "index" if they are rows`
+	case isOnlyFile && (s.hasIndexKeys || n > manyColumns || slices.ContainsFunc(s.members, hasEntries)):
+		advice = `set Options.Field to the path of the rows, as in "result.rows", or Options.Orient to "index" if each key is a row`
+		isWrapper := s.allMembers(func(m memberSummary) bool { return hasEntries(m) || slices.Contains(metadataKeys, m.key) })
+		isCertain = s.hasIndexKeys || n > manyColumns || isWrapper
+	default:
+		return "", nil
 	}
-	return ""
+	const message = `the file contains a single JSON object, which %s read as one row; %s; if one row is intended, set Options.Orient to "row"`
+	if isCertain {
+		return "", fault.Optionf(message, "would be", advice)
+	}
+	return fmt.Sprintf(message, "is", advice), nil
+}
+
+// isCOCO reports whether the object has the annotations of several images, in the layout of the COCO dataset.
+func (s *objectShape) isCOCO() bool {
+	hasImages := slices.ContainsFunc(s.members, func(m memberSummary) bool { return m.key == "images" && m.numEntries > 1 })
+	return hasImages && slices.Contains(s.listKeys, "images") && slices.Contains(s.listKeys, "annotations")
 }

@@ -18,11 +18,14 @@ func TestDetectRowsUnderDataKey(t *testing.T) {
 	}{
 		{"a version", memberSummary{key: "version", kind: '1'}, true, "records", "data", ""},
 		{"a longer list", memberSummary{key: "labels", kind: '[', numEntries: 3}, true, "records", "data", `ignoring keys ["labels"]`},
-		{"a list of the same length", memberSummary{key: "labels", kind: '[', numEntries: 2}, true, "row", "", "read as one row"},
-		{"a longer list, in one of several files", memberSummary{key: "labels", kind: '[', numEntries: 3}, false, "row", "", "read as one row"},
+		{"a list of the same length", memberSummary{key: "labels", kind: '[', numEntries: 2}, true, "row", "", "would be read as one row"},
+		{"a longer list, in one of several files", memberSummary{key: "labels", kind: '[', numEntries: 3}, false, "row", "", "is read as one row"},
 	} {
 		var l fileLayout
-		warning := l.detect([]memberSummary{data, c.other}, c.alone)
+		warning, err := l.detect([]memberSummary{data, c.other}, c.alone)
+		if err != nil {
+			warning = err.Error()
+		}
 		if l.orient != c.orient || l.field != c.field || !strings.Contains(warning, c.warning) || c.warning == "" && warning != "" {
 			t.Errorf("beside %s: the layout is %q in %q, with the warning %q", c.name, l.orient, l.field, warning)
 		}

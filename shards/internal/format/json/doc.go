@@ -11,7 +11,8 @@
 // objects, that array holds the rows. If the object also contains other data, the array must have a conventional key,
 // such as data, rows or records. In a dataset of several files, each file might be one row, so the array must both
 // have a conventional key and be the only data. The pandas layouts "columns" and "index" are recognized by keys that
-// are numbers, dates or tuples. An ambiguous object is read as one row, with a warning.
+// are numbers, dates or tuples. Any other object is one row. That is an error if the object seems to contain the
+// rows of the whole dataset, and so are integer keys that look like IDs.
 //
 // A DataFrame's index is dropped, except that "columns" and "index" store non-integer keys in the column __key__, and
 // "table" keeps a named index.

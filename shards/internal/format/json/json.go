@@ -151,8 +151,8 @@ type file struct {
 	needsSequentialRead atomic.Bool
 }
 
-// detectLayout determines how the file arranges its rows, and returns a warning if that is ambiguous. It does not
-// advance l.
+// detectLayout determines how the file arranges its rows, and returns a warning or an error if that is ambiguous.
+// It does not advance l.
 func (f *file) detectLayout(ctx context.Context, l *text.Lines) (layout fileLayout, warning string, err error) {
 	layout = f.initialLayout
 	if layout.field == "" && layout.orient == "" {
@@ -173,6 +173,7 @@ func (f *file) detectLayout(ctx context.Context, l *text.Lines) (layout fileLayo
 		}
 		defer s.Close()
 	}
+	var ambiguity error
 	s.readAtPath(layout.field, func() {
 		if s.peek() != '{' {
 			s.err = io.EOF // an array needs no further detection
@@ -180,7 +181,7 @@ func (f *file) detectLayout(ctx context.Context, l *text.Lines) (layout fileLayo
 		}
 		members := s.summarizeMembers(&layout)
 		if layout.orient == "" {
-			warning = layout.detect(members, f.isOnlyFile)
+			warning, ambiguity = layout.detect(members, f.isOnlyFile)
 		}
 	})
 	isArray := s.err == io.EOF
@@ -191,6 +192,9 @@ func (f *file) detectLayout(ctx context.Context, l *text.Lines) (layout fileLayo
 	hasMoreValues := s.peek() != 0
 	if hasMoreValues && f.initialLayout.orient == "" {
 		return f.initialLayout, "", nil
+	}
+	if s.err == nil && ambiguity != nil {
+		return layout, "", f.Err(ambiguity)
 	}
 	return layout, warning, s.err
 }

@@ -18,6 +18,7 @@ import (
 type fileLayout struct {
 	field, orient string
 	isJSONLines   bool     // whether the file extension indicates JSON Lines
+	numMembers    int      // the number of members in the outer object
 	columnNames   []string // the column names in pandas' "split" layout
 	hasSchema     bool     // whether the file has the schema of pandas' "table" layout
 	primaryKey    []string // the primary key columns listed in that schema
