@@ -11,65 +11,66 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/cache"
 	"github.com/shardfeed/shardfeed/shards/internal/discover"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
-	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
-// inheritTrainingCategories fills the empty entries of categories with the category names of the training split, so
-// that all splits use the same codes. It does nothing unless path or opts.Split selects a non-training split.
-func inheritTrainingCategories(categories map[string][]string, path string, opts Options) {
-	if !slices.ContainsFunc(slices.Collect(maps.Values(categories)), func(names []string) bool { return len(names) == 0 }) {
-		return
-	}
-	paths, train, isCertain := trainingSplit(path, opts)
-	train.Columns = slices.Sorted(maps.Keys(categories))
-	_, numWholeWords, _ := discover.TrainingPaths(path)
-	warn := func(err error) {
-		opts.Warn(fmt.Sprintf("%s: category codes may differ between splits: %v; "+
-			"specify the category names explicitly (see docs/formats/columns.md)", redact.Path(path), err))
-	}
-	for i, other := range paths {
-		found, err := findDespiteDoubts(other, &train)
-		defer source.Release(train.Context)
-		if fault.IsStorageFailure(err) {
-			warn(err)
-			return
-		} else if err != nil {
-			continue
+// uncodedColumns returns the categorical columns whose names neither o nor an index lists.
+func (o Options) uncodedColumns(found *discover.Found) (columns []string) {
+	for column, names := range o.retypeOptionsFor(found).Categories {
+		if len(names) == 0 {
+			columns = append(columns, column)
 		}
-		inherited, err := readCategories(other, found, train, opts)
-		if err != nil {
-			warn(err)
-			return
-		}
-		wasFoundBefore := opts.Split != discover.EveryFile && (other == path || i < numWholeWords)
-		if !wasFoundBefore {
-			noteChangedCodes(path, inherited, train, opts)
-		}
-		for column, names := range inherited {
-			if len(categories[column]) == 0 {
-				categories[column] = names
-			}
-		}
-		return
 	}
-	if isCertain {
-		warn(errNoTrainingSplit)
-	}
+	return columns
 }
 
-// findDespiteDoubts is like findFiles, but accepts the files despite any doubt about their choice. A user who has trained
-// on them has chosen exactly those files, and needs their codes.
-func findDespiteDoubts(path string, opts *Options) (*discover.Found, error) {
-	found, err := findFiles(path, opts)
-	if !errors.Is(err, format.ErrDoubt) {
-		return found, err
+// categories returns the category names of the training split, so that the held-out split at path uses the same codes.
+func (t trainingSplit) categories(path string, found *discover.Found, opts Options) (map[string][]string, error) {
+	open := t.opts
+	open.Columns = slices.Sorted(maps.Keys(opts.retypeOptionsFor(found).Categories))
+	inherited, err := readCategories(t.path, t.found, open, opts)
+	if err != nil && !fault.IsStorageFailure(err) {
+		inherited, err = t.readSharedCategories(open, opts, err)
 	}
-	lenient := opts.discoverOptions()
-	lenient.Verifying = true
-	if found, err = discover.Find(opts.Context, path, lenient); err == nil {
-		found.Choice.EveryFile = true
+	if err != nil {
+		return nil, t.reportUnknownCodes(path, err, opts)
 	}
-	return found, err
+	if t.isNewlyFound {
+		noteChangedCodes(path, found, inherited, open.Columns, opts)
+	}
+	return inherited, nil
+}
+
+// readSharedCategories is like readCategories, but ignores the columns that the training split lacks. It returns cause,
+// the error of readCategories, if no column is known to be missing.
+func (t trainingSplit) readSharedCategories(open, opts Options, cause error) (map[string][]string, error) {
+	preview, err := previewFiles(t.path, t.found, t.opts, maxPreviewFiles, nil)
+	missing := namesNotIn(slices.AppendSeq(slices.Clone(open.Columns), maps.Keys(opts.Types)), columnNames(preview.Types))
+	if err != nil || preview.Types == nil || len(missing) == 0 {
+		return nil, cause
+	}
+	if open.Columns = namesNotIn(open.Columns, missing); len(open.Columns) == 0 {
+		return nil, nil
+	}
+	opts.Types, opts.Categories = maps.Clone(opts.Types), maps.Clone(opts.Categories)
+	for _, name := range missing {
+		delete(opts.Types, name)
+		delete(opts.Categories, name)
+	}
+	open.Types, open.Categories = opts.Types, opts.Categories
+	return readCategories(t.path, t.found, open, opts)
+}
+
+// reportUnknownCodes returns the error for the held-out split at path if cause has prevented reading the categories of
+// its training split. It only warns if that split is absent, or if path may not be a held-out split at all.
+func (t trainingSplit) reportUnknownCodes(path string, cause error, opts Options) error {
+	isGuess := !t.isLikely || !t.isCertain && t.found == nil && !isNonEmptyFile(t.path)
+	if isGuess || errors.Is(cause, errNoTrainingSplit) {
+		opts.Warn(fmt.Sprintf("%s: category codes may differ between splits: %v; "+
+			"specify the category names explicitly (see docs/formats/columns.md)", redact.Path(path), cause))
+		return nil
+	}
+	return fault.Optionf("shards: %s: the category codes come from the training split, which cannot be read: %w; "+
+		"repair the training split, or list the category names in Options.Categories", redact.Path(path), cause)
 }
 
 // readCategories returns the category names of the files that were found at path. They are opened with the options
@@ -83,15 +84,12 @@ func readCategories(path string, found *discover.Found, open, opts Options) (map
 	return cache.Categories(rows), nil
 }
 
-// noteChangedCodes records a correction if the dataset at path, which v0.12.0 coded on its own, gets other codes from
-// inherited. It opens the dataset with the options open.
-func noteChangedCodes(path string, inherited map[string][]string, open, opts Options) {
-	found, err := findDespiteDoubts(path, &open) // opening the dataset itself reports the error
-	defer source.Release(open.Context)
-	if err != nil {
-		return
-	}
-	own, _ := readCategories(path, found, open, opts) // likewise
+// noteChangedCodes records a correction if the dataset at path, whose columns v0.12.0 coded on its own, gets other codes
+// from inherited.
+func noteChangedCodes(path string, found *discover.Found, inherited map[string][]string, columns []string, opts Options) {
+	open := opts.forPreview().withDefaults()
+	open.Columns = columns
+	own, _ := readCategories(path, found, open, opts) // opening the dataset itself reports the error
 	for column, names := range own {
 		training := inherited[column]
 		if n := min(len(names), len(training)); !slices.Equal(names[:n], training[:n]) {
@@ -100,33 +98,3 @@ func noteChangedCodes(path string, inherited map[string][]string, open, opts Opt
 		}
 	}
 }
-
-// trainingSplit returns candidate paths for the dataset's training split, and options that read all of its columns
-// without warnings. paths is empty unless path or opts.Split appears to select a non-training split. isCertain
-// reports whether it definitely does.
-func trainingSplit(path string, opts Options) (paths []string, train Options, isCertain bool) {
-	train = opts
-	train.Warn = func(string) {}
-	train.Skipped = nil
-	train.Unread = nil
-	train.Columns = nil
-	train.Matrices = nil
-	train.Fill = nil
-	train.FillText = nil
-	train.Pad = nil
-	train.MaxLength = 0
-	train.Nulls = true
-	train.Checksums = false
-	switch opts.Split {
-	case "train":
-	case "", discover.EveryFile:
-		paths, _, isCertain = discover.TrainingPaths(path)
-		train.Snapshot = nil
-	default:
-		paths, isCertain = []string{path}, true
-		train.Split = "train"
-	}
-	return paths, train, isCertain
-}
-
-var errNoTrainingSplit = errors.New("the dataset has no training split")

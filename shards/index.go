@@ -114,12 +114,13 @@ func WriteIndex(path, file string, opts IndexOptions) (complete bool, err error)
 	}
 	defer source.TrimCache(o.Context, o.CacheSize)
 	defer o.useBucketCopies(path, found, forIndex)()
+	if err := o.inheritFromTrainingSplit(path, found, forIndex); err != nil {
+		return false, err
+	}
 	job.Corrections = o.corrections.list()
-	r := o.retypeOptions()
-	inheritTrainingCategories(r.Categories, path, o)
 	job.Format = found.Format
 	job.Files = found.Files
-	job.Options = retypedCacheOptions(found, o, r)
+	job.Options = retypedCacheOptions(found, o, o.retypeOptionsFor(found))
 	if found.Shards != nil {
 		t, err := configureArrowJob(o.Context, &job, found)
 		if t != nil {

@@ -1,60 +1,105 @@
 package shards
 
 import (
+	"cmp"
+	"context"
 	"fmt"
 	"slices"
+	"sync/atomic"
 
 	"github.com/shardfeed/shardfeed/internal/base/fault"
 	"github.com/shardfeed/shardfeed/internal/base/printable"
 	"github.com/shardfeed/shardfeed/internal/remote/redact"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 	"github.com/shardfeed/shardfeed/shards/internal/mapped"
+	"github.com/shardfeed/shardfeed/shards/internal/scan"
 )
 
-// checkMatrix warns if a feature matrix with automatically selected columns may not match a trained model. It
-// compares the columns with the training split's columns. It also compares their order with types, which lists the
-// decoded columns in the order that earlier releases used (see format.Key).
-func (t *Table) checkMatrix(path string, types []format.Column, opts Options) {
-	name := opts.readOptions().CatchAllMatrix()
-	members := t.traits.Members[name]
-	if members == nil {
+// trainingMatrix describes the matrix with automatically selected columns as the training split has it.
+type trainingMatrix struct {
+	ctx          context.Context // receives the correction
+	split        trainingSplit
+	columns      []string // all columns of the training split
+	members      []string
+	hasAllNames  bool // see scan.Preview
+	hasReordered atomic.Bool
+}
+
+// newTrainingMatrix returns the matrix that opts select from the training split, or nil if it would have no columns.
+func newTrainingMatrix(train trainingSplit, preview scan.Preview, opts Options) *trainingMatrix {
+	m := &trainingMatrix{ctx: opts.Context, split: train, columns: columnNames(preview.Types), hasAllNames: preview.HasAllNames}
+	var index []string
+	for _, c := range preview.Types {
+		if c.Index {
+			index = append(index, c.Name)
+		}
+	}
+	selection := opts.readOptions()
+	_, matrices, err := selection.Names(index, func() ([]string, error) { return m.columns, nil })
+	if err != nil {
+		return nil
+	}
+	m.members = matrices[selection.CatchAllMatrix()]
+	return m
+}
+
+// arrange sorts members, the matrix columns of the held-out split, in the order of the training split. Unknown columns
+// come last.
+func (m *trainingMatrix) arrange(members []string) {
+	distanceFromEnd := make(map[string]int, len(m.columns)) // 0 for an unknown column
+	for i, name := range m.columns {
+		distanceFromEnd[name] = len(m.columns) - i
+	}
+	order := func(a, b string) int { return cmp.Compare(distanceFromEnd[b], distanceFromEnd[a]) }
+	if slices.IsSortedFunc(members, order) || !m.split.isSameTable(members, m.members) {
 		return
 	}
-	warn := func(other string, order []string) {
-		const text = "%s: matrix %q has the column order %s, which differs from %s; " +
-			"to use a model that was trained with the order %s, specify that order in Options.Matrices"
-		opts.Warn(fmt.Sprintf(text, redact.Path(path), name, printable.List(members), other, printable.List(order)))
-	}
-	var stored []string
-	for _, c := range types {
-		stored = append(stored, c.Name)
-	}
-	if old := reorderLike(members, stored); old != nil {
-		t.version += "-keys" // prevents an unfinished write from resuming with a different column order
-		warn("the column order in shardfeed v0.5.0 and earlier", old)
-	}
-	trained, found := trainingMatrixColumns(path, name, opts)
-	if !found {
-		return
-	}
-	if extra := namesNotIn(members, trained); len(extra) > 0 {
-		opts.Warn(extraColumnsWarning(path, name, extra, namesNotIn(trained, members)))
-	} else if order := reorderLike(members, trained); order != nil {
-		warn("the column order of the training split", order)
+	slices.SortStableFunc(members, order)
+	if !m.hasReordered.Swap(true) {
+		format.NoteCorrection(m.ctx, "the columns of a matrix now have the order of the training split")
 	}
 }
 
-// extraColumnsWarning returns the warning for a feature matrix that has columns which the training split lacks.
-// Missing columns alone cause no warning: they are usually labels, and otherwise the model rejects the narrower
-// matrix.
-func extraColumnsWarning(path, matrix string, extra, missing []string) string {
+// checkMatrix returns an error if a matrix with automatically selected columns has one that the training split lacks.
+// Missing columns alone are accepted: they are usually labels, and otherwise the model rejects the narrower matrix.
+func (t *Table) checkMatrix(path string, opts Options) error {
+	m, name := opts.inherited.matrix, opts.readOptions().CatchAllMatrix()
+	if m == nil {
+		return nil
+	}
+	members := t.traits.Members[name]
+	extra, missing := namesNotIn(members, m.columns), namesNotIn(m.members, members)
+	if len(extra) == 0 {
+		return nil
+	}
 	difference := fmt.Sprintf("has the columns %s, which are not in the first rows of the training split", abbreviateList(extra))
 	if len(missing) > 0 {
 		difference += fmt.Sprintf(", and is missing the training columns %s", abbreviateList(missing))
 	}
 	const text = "%s: matrix %q %s, so its features may differ from those used in training; " +
 		"use the same columns in both splits, and list them in Options.Matrices"
-	return fmt.Sprintf(text, redact.Path(path), matrix, difference)
+	mayAppearLater := !m.hasAllNames && len(missing) == 0 // then it comes last in the training split too
+	if mayAppearLater || !m.split.isSameTable(members, m.members) {
+		opts.Warn(fmt.Sprintf(text, redact.Path(path), name, difference))
+		return nil
+	}
+	return fault.Optionf("shards: "+text, redact.Path(path), name, difference)
+}
+
+// matrixVersionSuffix returns a suffix for the table's version if the automatically selected columns of a matrix are
+// not in their stored order, which types gives. It prevents an unfinished write from resuming with a different order.
+func (t *Table) matrixVersionSuffix(types []format.Column, opts Options) string {
+	members := t.traits.Members[opts.readOptions().CatchAllMatrix()]
+	if m := opts.inherited.matrix; m != nil && m.hasReordered.Load() {
+		return "-training"
+	} else if members == nil {
+		return ""
+	}
+	names := columnNames(types)
+	if stored := namesNotIn(names, namesNotIn(names, members)); len(stored) == len(members) && !slices.Equal(stored, members) {
+		return "-keys"
+	}
+	return ""
 }
 
 // abbreviateList formats up to ten names, followed by "and N more" if the list is longer.
@@ -73,45 +118,6 @@ func namesNotIn(names, exclude []string) []string {
 		_, found := slices.BinarySearch(sorted, name)
 		return found
 	})
-}
-
-// reorderLike returns members in the order in which they appear in columns. It returns nil if members is already in
-// that order, or if columns lacks a member. It overwrites columns.
-func reorderLike(members, columns []string) []string {
-	sorted := slices.Sorted(slices.Values(members))
-	reordered := slices.DeleteFunc(columns, func(name string) bool {
-		_, isMember := slices.BinarySearch(sorted, name)
-		return !isMember
-	})
-	if len(reordered) != len(members) || slices.Equal(reordered, members) {
-		return nil
-	}
-	return reordered
-}
-
-// trainingMatrixColumns returns the columns that the named matrix would contain in the training split, based on that
-// split's first rows. found is true only if path or opts.Split selects a non-training split and the training split
-// can be read.
-func trainingMatrixColumns(path, matrix string, opts Options) (members []string, found bool) {
-	paths, train, _ := trainingSplit(path, opts)
-	train.Types = nil
-	train.Categories = nil
-	train.Whole = false
-	for _, other := range paths {
-		stream, err := OpenStream(other, train)
-		if err != nil { // invalid data is reported when the training split itself is read
-			fault.WarnIfUnchecked(opts.Warn, "the columns of the training split", err)
-			continue
-		}
-		defer stream.Close()
-		var names []string
-		for _, c := range stream.head.columns {
-			names = append(names, c.Name)
-		}
-		_, matrices, err := opts.readOptions().Names(nil, func() ([]string, error) { return names, nil })
-		return matrices[matrix], err == nil
-	}
-	return nil, false
 }
 
 // setColumnTraits records in t.traits which columns make up each matrix, and which columns contain booleans.

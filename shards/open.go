@@ -73,7 +73,7 @@ func Open(path string, opts Options) (*Table, error) {
 		opened, opts.Context = recordOpenedFiles(opts.Context, found)
 		hasUnknownTime, leaveRun = opts.joinRunIfModTimeUnknown(path, found)
 		releaseCopies = opts.useBucketCopies(path, found, forTable)
-		rows, err = openReader(path, found, opts)
+		rows, err = openReader(path, found, &opts)
 		source.TrimCache(opts.Context, opts.CacheSize)
 	}
 	if err != nil {
@@ -97,6 +97,11 @@ func Open(path string, opts Options) (*Table, error) {
 	t.categories = cache.Categories(rows)
 	t.setRows(rows)
 	t.setTraits(path, found, given)
+	if err := t.checkMatrix(path, opts); err != nil {
+		return nil, errors.Join(err, t.Close())
+	}
+	types, _ := cache.TypesOf(rows)
+	t.version += t.matrixVersionSuffix(types, opts)
 	t.checkNestedFill(path, given.withDefaults())
 	t.traits.HasUnknownTime = hasUnknownTime
 	t.traits.Corrections = opts.corrections.list()

@@ -27,7 +27,8 @@ type Options struct {
 	Columns []string
 	// Matrices combines several columns into one. For example, {"x": {"age", "income"}} adds a column x with
 	// two numbers per row. An empty list selects all columns that are not otherwise read, except the index of
-	// a pandas DataFrame. Matrices come last in a batch, unless they are listed in Columns.
+	// a pandas DataFrame. A test or validation split then uses the column order of the training split next to it.
+	// Matrices come last in a batch, unless they are listed in Columns.
 	//
 	// If all its columns have the same integer type, a matrix has that type. Otherwise its type is float32.
 	Matrices map[string][]string
@@ -177,6 +178,7 @@ type Options struct {
 	Warn func(string)
 
 	corrections *correctionLog // set while a dataset is being opened
+	inherited   inheritance    // see inheritFromTrainingSplit
 	run         string         // see joinRunIfModTimeUnknown
 }
 
@@ -250,8 +252,13 @@ func (o Options) hasUntrimmedColumnName() bool {
 // readOptions returns the subset of o that controls how rows are read from memory-mapped shards.
 func (o Options) readOptions() mapped.Options {
 	hashes, _ := o.splitTypes()
+	var arrangeMatrix func([]string)
+	if o.inherited.matrix != nil {
+		arrangeMatrix = o.inherited.matrix.arrange
+	}
 	return mapped.Options{
 		Selection: schema.Selection{
+			Arrange:     arrangeMatrix,
 			Columns:     o.Columns,
 			AsLists:     slices.Concat(o.Lists, o.Optional),
 			Optional:    o.Optional,
@@ -294,6 +301,7 @@ func (o Options) cacheOptions() cache.Options {
 			Marker:    o.Marker,
 			Types:     types,
 			Hashes:    hashes,
+			Widenings: o.inherited.widenings,
 			CSV:       o.CSV,
 			Field:     o.Field,
 			Orient:    o.Orient,

@@ -67,7 +67,6 @@ func newStream(path string, opts Options, mode openMode, cfg scan.Config) (_ *St
 		return nil, fault.Optionf("shards: Options.Checksums is not supported for streams because verifying checksums " +
 			"requires reading all files up front; run shardfeed verify instead")
 	}
-	given := opts
 	found, err := findFilesFor(path, &opts, mode)
 	s := &Stream{next: (*Scanner).next, release: func() {
 		source.TrimCache(opts.Context, opts.CacheSize) // reading a file may cache its header
@@ -75,6 +74,9 @@ func newStream(path string, opts Options, mode openMode, cfg scan.Config) (_ *St
 	}}
 	if err == nil {
 		opts.useBucketCopies(path, found, forStream) // there is nothing to release for a stream
+		err = opts.inheritFromTrainingSplit(path, found, forStream)
+	}
+	if err == nil {
 		s.inner, err = openScanStream(redact.Path(path), found, opts, cfg)
 		source.TrimCache(opts.Context, opts.CacheSize)
 	}
@@ -107,7 +109,10 @@ func newStream(path string, opts Options, mode openMode, cfg scan.Config) (_ *St
 			s.template.traits.Moves = columnPermutation(s.inner.Head.Columns(), s.inner.Types(), opts)
 		}
 		s.head = s.newWindowTable(s.inner.Head)
-		s.head.checkMatrix(path, s.inner.Types(), given.withDefaults())
+		if err := s.head.checkMatrix(path, opts); err != nil {
+			return nil, errors.Join(err, s.Close())
+		}
+		s.head.version += s.head.matrixVersionSuffix(s.inner.Types(), opts)
 		s.head.warnUnknownFillKeys(path, opts)
 	}
 	return s, nil

@@ -92,7 +92,6 @@ func (t *Table) setTraits(path string, found *discover.Found, opts Options) {
 	types, mappedTraits := cache.TypesOf(rows)
 	t.traits = opts.buildTraits(sourceFormatName(found), types, mappedTraits)
 	t.setColumnTraits(rows)
-	t.checkMatrix(path, types, opts.withDefaults())
 	if t.traits.Tag == "json" && opts.Nulls && len(opts.Columns)+len(opts.Matrices) == 0 {
 		t.traits.HasKey = newHasKeyFunc(path, t.wholeOptions(opts))
 	}

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"strings"
 
 	"github.com/shardfeed/shardfeed/internal/remote/redact"
 	"github.com/shardfeed/shardfeed/shards/internal/cache"
@@ -13,17 +12,31 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/mapped"
 	"github.com/shardfeed/shardfeed/shards/internal/retype"
 	"github.com/shardfeed/shardfeed/shards/internal/schema"
-	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
-// openReader opens the dataset, converting categorical columns to integer codes. If a column's type cannot represent
-// its fill value, it warns and retries with that column converted to float64.
-func openReader(path string, found *discover.Found, opts Options) (mapped.Reader, error) {
-	r := opts.retypeOptions()
-	if found.Index != nil {
-		r = opts.retypeOptionsForIndex(found.Index)
+// openReader opens the dataset. A held-out split follows its training split, which sets opts.inherited.
+func openReader(path string, found *discover.Found, opts *Options) (mapped.Reader, error) {
+	if err := opts.inheritFromTrainingSplit(path, found, forTable); err != nil {
+		return nil, err
 	}
-	inheritTrainingCategories(r.Categories, path, opts)
+	rows, err := openFilled(path, found, *opts)
+	if err != nil {
+		return nil, err
+	}
+	types, _ := cache.TypesOf(rows) // they may differ from the types of the first rows
+	hasChanged, err := opts.widenTypes(types, forTable)
+	if err == nil && !hasChanged {
+		return rows, nil
+	} else if err = errors.Join(err, rows.Close()); err != nil {
+		return nil, err
+	}
+	return openFilled(path, found, *opts)
+}
+
+// openFilled opens the dataset, converting categorical columns to integer codes. If a column's type cannot represent
+// its fill value, it warns and retries with that column converted to float64.
+func openFilled(path string, found *discover.Found, opts Options) (mapped.Reader, error) {
+	r := opts.retypeOptionsFor(found)
 	rows, err := openRetyped(path, found, opts, r)
 	if needsFloat, ok := errors.AsType[*mapped.NeedsFloat](err); ok {
 		r.Floats = needsFloat.Columns
@@ -37,6 +50,20 @@ func openReader(path string, found *discover.Found, opts Options) (mapped.Reader
 func floatConversionWarning(columns []string) string {
 	return fmt.Sprintf("Options.Fill: the columns %q are converted to float64 because their types cannot represent "+
 		"the fill value", columns)
+}
+
+// retypeOptionsFor is like retypeOptions, but adds the category names of an index and of the training split.
+func (o Options) retypeOptionsFor(found *discover.Found) retype.Options {
+	r := o.retypeOptions()
+	if found.Index != nil {
+		r = o.retypeOptionsForIndex(found.Index)
+	}
+	for column, names := range o.inherited.categories {
+		if len(r.Categories[column]) == 0 {
+			r.Categories[column] = names
+		}
+	}
+	return r
 }
 
 // retypeOptions returns the settings for converting categorical columns to integer codes.
@@ -95,9 +122,12 @@ func retypedCacheOptions(found *discover.Found, opts Options, r retype.Options) 
 		delete(o.Read.Types, name)
 		delete(o.Read.FillText, name)
 		o.Format.Types[name] = "string"
-		if slices.ContainsFunc(found.Files, func(f source.File) bool { return strings.Contains("/"+f.Name, "/"+name+"=") }) {
-			delete(o.Format.Types, name) // a partition column, whose values come from directory names
+		if isPartitionColumn(found, name) {
+			delete(o.Format.Types, name)
 		}
+	}
+	for _, name := range opts.inherited.csvTexts {
+		o.Format.Types[name] = "string"
 	}
 	return o
 }

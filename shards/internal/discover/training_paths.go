@@ -88,6 +88,15 @@ var (
 	shardsOfTotal = lazy.Regexp(`-\d*(\*|\{[^}/]*\}|\[[^]/]*\])-of-\d+[^./]*`)
 )
 
+// LooksHeldOut reports whether a validation or test keyword begins a word in the last two elements of the path name, as
+// in test.csv and testset.csv, but not in latest.csv.
+func LooksHeldOut(name string) bool {
+	last := lastElement(filepath.ToSlash(name), "")
+	return slices.ContainsFunc([]string{last.name, last.outer().name}, func(element string) bool {
+		return heldOutWord().MatchString(element) || isCompoundHeldOut(element)
+	})
+}
+
 // TrainingPaths returns the paths that the training split of the table at the path name may have, the likeliest first. It
 // replaces a keyword, such as "test", in the last two elements. The first numWholeWords paths replace only whole words.
 // isCertain reports whether the keyword was an entire element, ignoring its extension.

@@ -183,7 +183,7 @@ func (f *Format) Parts(ctx context.Context, set *Set) ([]Part, error) {
 		setPartDefaults(parts, set.Files)
 	}
 	for i, p := range parts {
-		parts[i] = set.Hashes.Part(p.wrapReadErrors())
+		parts[i] = set.Hashes.Part(set.Widenings.Part(p.wrapReadErrors()))
 	}
 	return parts, nil
 }

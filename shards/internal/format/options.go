@@ -43,6 +43,8 @@ type Options struct {
 	Types map[string]string `json:"types,omitempty"`
 	// Hashes lists the columns of type hash:N, which Types omits. [Format.Parts] hashes them.
 	Hashes Hashes `json:"hashes,omitempty"`
+	// Widenings lists the columns of a held-out split that take the types of the training split. [Format.Parts] converts them.
+	Widenings Widenings `json:"widenings,omitempty"`
 	// CSV holds settings for CSV files, named after the arguments of pandas.read_csv.
 	CSV map[string]string `json:"csv,omitempty"`
 	// Field selects the member of a JSON file that holds the rows, and Orient specifies their layout.

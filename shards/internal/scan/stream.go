@@ -35,6 +35,8 @@ type Config struct {
 	// SavedSchema is nil, or the result of Stream.SaveSchema for the same files. If it is set, Open skips schema
 	// inference, and Stream.Head is nil.
 	SavedSchema *Known
+	// NoHead makes Open skip schema inference. Such a stream supports only Preview.
+	NoHead bool
 }
 
 // Stream is a dataset that is open for sequential reading. It is safe for concurrent use.
@@ -90,6 +92,9 @@ func Open(ctx context.Context, cfg Config) (_ *Stream, err error) {
 	}
 	if err := s.buildUnits(source.WithStreaming(source.WithPeeking(s.ctx))); err != nil {
 		return nil, fmt.Errorf("shards: %w", err)
+	}
+	if cfg.NoHead {
+		return s, nil
 	}
 	if err := s.skipMissingFiles(); err != nil {
 		return nil, err

@@ -29,6 +29,9 @@ type Selection struct {
 	Nulls       bool
 	Whole       bool
 
+	// Arrange, if not nil, sorts the automatically selected columns of a matrix in place.
+	Arrange func(members []string)
+
 	isPartial bool // whether this selection covers only a subset of the batch's columns; see Split
 }
 
@@ -88,6 +91,9 @@ func (o Selection) Names(index []string, fileColumns func() ([]string, error)) (
 		if i := slices.IndexFunc(sorted, hasNoMembers); i >= 0 {
 			isIndex := func(name string) bool { return slices.Contains(index, name) || unnamedIndex().MatchString(name) }
 			matrices[sorted[i]], unselected = slices.DeleteFunc(unselected, isIndex), nil
+			if o.Arrange != nil {
+				o.Arrange(matrices[sorted[i]])
+			}
 		}
 		if len(names) == 0 {
 			names = append(unselected, sorted...)
