@@ -33,12 +33,11 @@ func downgradeIndex(t *testing.T, file string) string {
 	return file
 }
 
-// The columns of a feature matrix follow the order of the JSON keys, even if a key's first value is null. A warning
-// reports the order that earlier releases used.
+// The columns of a feature matrix follow the order of the JSON keys, even if a key's first value is null.
 func TestMatrixColumnsFollowJSONKeyOrder(t *testing.T) {
-	for oldOrder, files := range map[string][]string{
-		`["b", "c", "a"]`:     {`{"a":null,"b":2,"c":3}`, `{"a":1,"b":2,"c":3}`},
-		`["c", "m.b", "m.a"]`: {`{"m":null,"c":3}`, `{"m":{"a":null,"b":2},"c":3}`, `{"m":{"a":1,"b":2},"c":3}`},
+	for _, files := range [][]string{
+		{`{"a":null,"b":2,"c":3}`, `{"a":1,"b":2,"c":3}`},
+		{`{"m":null,"c":3}`, `{"m":{"a":null,"b":2},"c":3}`, `{"m":{"a":1,"b":2},"c":3}`},
 	} {
 		dir := writeTextFiles(t, ".jsonl", files...)
 		indexed := func() string { return writeIndex(t, dir, filepath.Join(t.TempDir(), "x.index"), shards.Options{}) }
@@ -51,8 +50,8 @@ func TestMatrixColumnsFollowJSONKeyOrder(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			if got := batch.Append[int64](nil, b.Column("x")); !slices.Equal(got, []int64{1, 2, 3}) || !strings.Contains(heard, oldOrder) {
-				t.Errorf("%s has the row %v and the warning %q, want 1 2 3 and the order %s", path, got, heard, oldOrder)
+			if got := batch.Append[int64](nil, b.Column("x")); !slices.Equal(got, []int64{1, 2, 3}) || strings.Contains(heard, "matrix") {
+				t.Errorf("%s has the row %v and the warning %q, want 1 2 3 and none about the matrix", path, got, heard)
 			}
 			b.Release()
 		}
