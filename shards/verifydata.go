@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/shardfeed/shardfeed/internal/base/parallel"
@@ -117,11 +118,15 @@ func (v *verifier) verifyParts(ctx context.Context, path string, parts []format.
 	// Cancellation is recorded as the error of each part, so the loop itself must not be canceled.
 	_ = parallel.For(context.WithoutCancel(ctx), len(parts), cache.Workers(ctx, path, len(parts), size), func(_ context.Context, i int) error {
 		r := &results[i]
+		hasValues := map[string]bool{}
 		r.types, r.rows, r.err = decode.InferSchema(ctx, parts[i], func(columns []format.Column, first int) {
 			if first == 0 {
 				r.images = nil
 			}
 			for _, c := range columns {
+				if !c.IsAllNull() {
+					hasValues[c.Name] = true
+				}
 				if format.IsMisreadNote(c.Note) {
 					format.Warn(ctx, path+": "+c.Note)
 				}
@@ -135,6 +140,11 @@ func (v *verifier) verifyParts(ctx context.Context, path string, parts []format.
 				}
 			}
 		})
+		for k, c := range r.types {
+			if !hasValues[c.Name] { // the type of an empty column is arbitrary
+				r.types[k] = format.Nulls(c.Name, 0)
+			}
+		}
 		return nil
 	})
 	var types []format.Column
@@ -160,6 +170,16 @@ func (v *verifier) verifyParts(ctx context.Context, path string, parts []format.
 		case r.images != nil:
 			v.reportBad(parts[i].Name, r.images.Err())
 		}
+	}
+	decode.MarkRespelled(types, func(yield func(string, []format.Column) bool) {
+		for i, r := range results {
+			if !yield(parts[i].Name, r.types) {
+				return
+			}
+		}
+	})
+	if i := slices.IndexFunc(types, func(c format.Column) bool { return c.Fault != "" }); i >= 0 {
+		v.reportBad(path, errors.New(types[i].Fault))
 	}
 	unrelated, warning := schemas.Compare()
 	if warning != "" {

@@ -56,6 +56,21 @@ def assert_warns_everywhere(command, folder, count, phrase):
             assert stream(path, count, columns=["id"]) == [{"id": i} for i in range(count)]
 
 
+def assert_is_refused_everywhere(command, folder, count, phrase):
+    """Assert that every way of reading the folder fails, unless only the column id is selected."""
+    for options in {}, {"skip_bad": 9}:
+        with pytest.raises((OSError, ValueError), match=phrase):
+            read(folder, **options)
+        with pytest.raises((OSError, ValueError), match=phrase):
+            stream(folder, count, **options)
+    with pytest.raises(subprocess.CalledProcessError) as failure:
+        run(command, "verify", folder)
+    assert phrase in failure.value.stdout
+    with does_not_warn():
+        assert read(folder, columns=["id"]) == [{"id": i} for i in range(count)]
+        assert stream(folder, count, columns=["id"]) == [{"id": i} for i in range(count)]
+
+
 def assert_reads_quietly(command, folder, rows):
     with does_not_warn():
         assert read(folder) == rows
@@ -138,10 +153,10 @@ def write_query(folder, expression):
         database.execute(f"COPY ({query}) TO '{folder}/a.parquet'")
 
 
-def test_variant_warns_until_it_is_cast(command, folder):
+def test_variant_is_refused_until_it_is_cast(command, folder):
     write_query(folder, "{'n': range}::VARIANT")
-    assert_warns_everywhere(command, folder, 3, "VARIANT")
-    with pytest.warns(UserWarning, match="VARIANT"):
+    assert_is_refused_everywhere(command, folder, 3, "VARIANT")
+    with pytest.raises((OSError, ValueError), match="VARIANT"):
         read(folder, columns=["score"])
     write_query(folder, "{'n': range}::VARIANT::JSON")
     assert_reads_quietly(command, folder, [{"id": i, "score": {"n": i}} for i in range(3)])
@@ -159,9 +174,9 @@ ENCODED_TYPE = pa.struct({"value": pa.binary(), "metadata": pa.binary()})
 ENCODED_SEVEN = {"value": b"\x0c\x07", "metadata": b"\x01\0\0"}
 
 
-def test_variant_in_a_list_from_spark_warns(command, folder):
+def test_variant_in_a_list_from_spark_is_refused(command, folder):
     write_spark_variant(folder, pa.list_(ENCODED_TYPE), {"type": "array", "elementType": "variant"}, [ENCODED_SEVEN])
-    assert_warns_everywhere(command, folder, 1, "VARIANT")
+    assert_is_refused_everywhere(command, folder, 1, "VARIANT")
 
 
 def test_struct_that_resembles_a_variant_is_quiet(command, folder):

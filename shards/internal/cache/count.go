@@ -113,6 +113,7 @@ func (s *scan) widenTypes(ctx context.Context) error {
 	if len(s.types) == 0 {
 		return fmt.Errorf("dataset %s has no rows", s.path)
 	}
+	decode.MarkRespelled(s.types, s.partSchemas)
 	var toRedecode []int
 	for i, c := range s.counts {
 		if c == nil || decode.SameTypes(c.types, s.types) {

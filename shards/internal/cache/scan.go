@@ -92,6 +92,9 @@ func (s *scan) run(ctx context.Context) (err error) {
 	if !needsCounting && s.isPartial() {
 		return errShareDone
 	} else if !needsCounting {
+		if err := s.ignoreTypesOfNulls(ctx); err != nil {
+			return err
+		}
 		if err := s.resolveTypes(ctx); err != nil {
 			return err
 		}

@@ -9,24 +9,27 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/format/webdataset"
 )
 
-// schemas collects the schemas of all parts for comparison. The chunks must have been counted.
-func (s *scan) schemas() *decode.Schemas {
-	var schemas decode.Schemas
+// partSchemas yields the name and the columns of each part. The chunks must have been counted.
+func (s *scan) partSchemas(yield func(string, []format.Column) bool) {
 	for i, r := range s.ranges {
 		c := s.counts[i]
 		for k, p := range s.parts[r.first:r.end] {
+			var columns []format.Column
 			switch {
 			case c == nil:
-				schemas.Add(p.Name, p.Columns)
+				columns = p.Columns
 			case c.PartColumns != nil:
-				columns, _ := s.log.GetColumns(c.PartColumns[k]) // the log has this record, because it precedes c's
-				schemas.Add(p.Name, columns)
+				columns, _ = s.log.GetColumns(c.PartColumns[k]) // the log has this record, because it precedes c's
 			case c.Rows[k] > 0:
-				schemas.Add(p.Name, c.types)
+				columns = c.types
+			default:
+				continue
+			}
+			if !yield(p.Name, columns) {
+				return
 			}
 		}
 	}
-	return &schemas
 }
 
 // compareFiles records in s.meta whether the files belong to different splits or tables. The chunks must have been
@@ -38,7 +41,11 @@ func (s *scan) compareFiles() {
 			keys = append(keys, c.SplitKeys...)
 		}
 	}
-	unrelated, warning := s.schemas().Compare()
+	var schemas decode.Schemas
+	for name, columns := range s.partSchemas {
+		schemas.Add(name, columns)
+	}
+	unrelated, warning := schemas.Compare()
 	if warning != "" {
 		s.meta.Warnings = append(s.meta.Warnings, warning)
 	}

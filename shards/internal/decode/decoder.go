@@ -243,6 +243,9 @@ func (d *Decoder) convert(c, target format.Column) format.Column {
 	fault := cmp.Or(target.Fault, c.Fault)
 	if fault == "" {
 		err := checkFitsType(c, target)
+		if err != nil && c.IsAllNull() { // the type of an empty column is arbitrary
+			c, err = format.Nulls(c.Name, c.Rows), nil
+		}
 		if err == nil {
 			c, err = c.Convert(StoredType(target))
 		}

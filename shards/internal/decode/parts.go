@@ -90,7 +90,7 @@ func (s Parts) inferMergedSchema(ctx context.Context, onSchemas func([][]format.
 
 // WithTypes returns a copy of s in which the parts that would infer their column types use the given columns instead.
 func (s Parts) WithTypes(columns []format.Column) Parts {
-	s = slices.Clone(s)
+	s, columns = slices.Clone(s), withoutRespelledFaults(columns)
 	for i, p := range s {
 		if p.Typed != nil {
 			s[i] = p.Typed(columns)

@@ -106,6 +106,11 @@ func UnreadableColumn(name string, n int, cause error) Column {
 	return c
 }
 
+// IsAllNull reports whether c is readable and has rows, all of which are null.
+func (c Column) IsAllNull() bool {
+	return c.Fault == "" && len(c.Null) > 0 && !slices.Contains(c.Null, false)
+}
+
 // Refs reports whether the rows contain references to byte ranges in a file, instead of the bytes themselves. See
 // [Ref].
 func (c Column) Refs() bool {

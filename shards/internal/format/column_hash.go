@@ -44,6 +44,9 @@ func (h Hashes) Columns(columns []Column) []Column {
 			continue
 		}
 		hashed, err := c.Hash(n)
+		if err != nil && c.IsAllNull() { // the type of an empty column is arbitrary
+			hashed, err = Nulls(c.Name, c.Rows).Hash(n)
+		}
 		if err != nil {
 			hashed = UnreadableColumn(c.Name, c.Rows, fault.Optionf("cannot read column %q as %s: %w", c.Name, hashcode.TypeName(n), err))
 		}

@@ -25,6 +25,7 @@ type streamSchema struct {
 	allNames         []string        // names of all columns, including unselected ones
 	firstFile        string          // file that the schema was inferred from
 	firstFileColumns []format.Column // all columns of firstFile; nil if Config.SavedSchema is set
+	emptyInHead      map[string]bool // columns that are null in all rows of the head, so that their types are arbitrary
 
 	choice           format.Choice
 	wanted           format.Wanted
@@ -39,6 +40,7 @@ type streamSchema struct {
 	missingWarnings  once.Keys // deduplicates warnings about columns missing from a file
 
 	unrelatedWarning sync.Once
+	indexByLowerName func() map[string]int // like indexByName, for names in lower case
 }
 
 // isUnrelated reports whether b starts a file whose columns suggest that it belongs to a different table than the
@@ -71,6 +73,13 @@ func (h *streamSchema) alignColumns(b *block) ([]format.Column, error) {
 	aligned := make([]format.Column, len(h.types))
 	has := make([]bool, len(h.types))
 	for _, c := range b.columns {
+		if i, err := h.findRespelled(c.Name, *b); err != nil {
+			if !mayDiffer || !h.shouldOmitMismatched() {
+				return nil, err
+			}
+			aligned[i], has[i] = format.UnreadableColumn(h.types[i].Name, b.rows(), err), true
+			continue
+		}
 		i, known := h.indexByName[c.Name]
 		if !known {
 			if err := h.checkNewColumn(c, *b, mayDiffer); err != nil {
@@ -86,6 +95,11 @@ func (h *streamSchema) alignColumns(b *block) ([]format.Column, error) {
 		}
 		if c.Note != "" {
 			h.warn(b.path + ": " + c.Note)
+		}
+		if c.IsAllNull() { // the type of an empty column is arbitrary
+			if _, err := format.Merge(h.types[i], c); err != nil {
+				c = format.Nulls(c.Name, c.Rows)
+			}
 		}
 		aligned[i], has[i] = c, true
 	}
@@ -112,6 +126,19 @@ func (h *streamSchema) alignColumns(b *block) ([]format.Column, error) {
 		}
 	}
 	return aligned, nil
+}
+
+// findRespelled checks whether name, a column of b, replaces a column of the schema whose name differs only in case.
+// If so, it returns the index of that column, and an error.
+func (h *streamSchema) findRespelled(name string, b block) (int, error) {
+	if _, isSelected := h.indexByName[name]; isSelected || b.row > 0 {
+		return -1, nil
+	}
+	i, ok := h.indexByLowerName()[strings.ToLower(name)]
+	if !ok || slices.Contains(h.allNames, name) || slices.Contains(b.initialColumns, h.types[i].Name) {
+		return -1, nil
+	}
+	return i, fault.Optionf("shards: %w", decode.RespelledError(h.types[i].Name, h.firstFile, name, b.path))
 }
 
 // columnError returns c.Fault, the reason why column c is unreadable, as an error that mentions path.
@@ -171,7 +198,7 @@ func (h *streamSchema) convertRows(aligned []format.Column, b block, end int) ([
 			if c, ok = convertExactly(c, to); !ok {
 				return nil, h.widerTypeError(aligned[i], to, b)
 			}
-		case h.whole && to.Kind == "":
+		case h.whole && (to.Kind == "" || h.emptyInHead[to.Name] && isSelfDescribing(c)):
 		case h.whole && c.Kind != "":
 			_, err := format.Merge(to, c)
 			ok = err == nil || h.allowsMixedTypes || h.filesMayDiffer() && isSelfDescribing(c) && isSelfDescribing(to)
@@ -220,7 +247,7 @@ func (h *streamSchema) typeMismatchError(c, want format.Column, b block) error {
 	case c.Kind == want.Kind && !slices.Equal(c.Classes, want.Classes):
 		return fault.Optionf("shards: %s: column %q has classes %q in this file, but %q in %s; "+
 			"list all class names for the column in Options.Categories", b.path, c.Name, c.Classes, want.Classes, h.firstFile)
-	case want.Kind == "" || bothPlainScalars:
+	case want.Kind == "" || bothPlainScalars || h.emptyInHead[c.Name] && c.Kind == ipcfile.Text:
 		return fault.Optionf("shards: %s: column %q has type %v, but was %v in the first rows of %s; "+
 			"use Options.Types to specify a type that can represent all values of the column", b.path, c.Name, c, want, h.firstFile)
 	}

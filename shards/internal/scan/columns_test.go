@@ -72,7 +72,7 @@ func TestSchemaDiffersBetweenFiles(t *testing.T) {
 		"csv: new column":      {"csv", "x,y\n1,a\n", "x,y,z\n2,b,c\n", options{}, "1 2", "is ignored"},
 		"csv: other types":     {"csv", "x,y\n1,1\n", "y,z,x\nb,c,2\n", onlyX, "1 2", ""},
 		"csv: text stays":      {"csv", "x,y\na,1\n", "x,y\n007,2\n", whole, "a 007", ""},
-		"csv: whole word":      {"csv", "x,y\n1,1\n", "x,y\n02,2\nabc,3\n", whole, "1 02 abc", "as text"},
+		"csv: whole word":      {"csv", "x,y\n1,1\n", "x,y\n02,2\nabc,3\n", whole, "", "Options.Types"},
 		"csv: word":            {"csv", "x,y\n1,1\n", "x,y\n2,2\nabc,3\n", options{Whole: true, Columns: []string{"x"}, SkipBad: 9}, "", "Options.Types"},
 		"csv: declared text":   {"csv", "x,y\n1,1\n", "x,y\nabc,3\n", typed("string"), "1 abc", ""},
 		"csv: fraction":        {"csv", "x,y\n1,1\n", "x,y\n2,2\n2.5,3\n", options{}, "", "Options.Types"},

@@ -7,6 +7,7 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"sync"
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/base/fault"
@@ -185,6 +186,13 @@ func (s *Stream) newSchema(firstFile string) *streamSchema {
 	h.exact = s.Exact
 	h.choice = s.set.Choice
 	h.allowsMixedTypes = s.hasJSON
+	h.indexByLowerName = sync.OnceValue(func() map[string]int {
+		indices := map[string]int{}
+		for i, c := range h.types {
+			indices[strings.ToLower(c.Name)] = i
+		}
+		return indices
+	})
 	return h
 }
 
@@ -200,7 +208,15 @@ func (s *Stream) buildSchema(sample *schemaSample, u *Unit) (*streamSchema, erro
 	h.readOptions.Order = format.ColumnOrder(keys)
 	types := s.indexedTypes()
 	if types == nil {
-		types = s.applyDeclaredTypes(sample.types)
+		h.emptyInHead = map[string]bool{}
+		for _, c := range sample.types {
+			h.emptyInHead[c.Name] = sample.nonNullRows[c.Name] == 0
+		}
+		types = s.applyDeclaredTypes(sample.types, h.emptyInHead)
+		inHead := len(sample.types)
+		decode.MarkRespelled(types, func(yield func(string, []format.Column) bool) {
+			_ = yield(u.path, types[:inHead]) && yield("Options.Types", types[inHead:])
+		})
 	}
 	for _, c := range types {
 		h.allNames = append(h.allNames, c.Name)
@@ -284,7 +300,7 @@ func (h *streamSchema) typeNames() string {
 
 // applyDeclaredTypes applies Options.Types to the inferred column types. It overrides scalar numeric columns and
 // all-null columns, and appends declared columns that are missing.
-func (s *Stream) applyDeclaredTypes(types []format.Column) []format.Column {
+func (s *Stream) applyDeclaredTypes(types []format.Column, isEmpty map[string]bool) []format.Column {
 	for _, name := range slices.Sorted(maps.Keys(s.Declared)) {
 		to, ok := declarableTypes[s.Declared[name]]
 		if !ok || s.retyper.Categories[name] != nil {
@@ -298,7 +314,7 @@ func (s *Stream) applyDeclaredTypes(types []format.Column) []format.Column {
 		}
 		c := types[i]
 		numbers := c.Kind == ipcfile.Number && to.Kind == ipcfile.Number && len(c.Shape) == 0 && c.WithoutLooseUnit().Unit == 0 && c.Classes == nil
-		if numbers || c.Kind == "" && c.Fault == "" {
+		if numbers || c.Fault == "" && (c.Kind == "" || isEmpty[name] && len(c.Shape) == 0) {
 			to.Path, to.Index = c.Path, c.Index
 			types[i] = to
 		}

@@ -105,11 +105,11 @@ func (s *Stream) readWithTypes(ctx context.Context, r *unitReader, p format.Part
 		typed := p.Typed(types)
 		err := r.readPart(ctx, &typed)
 		typeErr, ok := errors.AsType[*format.TypeError](err)
-		if !ok || r.visitErr != nil || !s.mayRetype(typeErr.Column) {
+		if !ok || r.visitErr != nil {
 			return err
 		}
 		i := slices.IndexFunc(types, func(c format.Column) bool { return c.Name == typeErr.Column })
-		if i < 0 {
+		if i < 0 || !s.mayRetype(types[i], typeErr) {
 			return err
 		}
 		if h := s.schema; h.whole {
@@ -123,8 +123,16 @@ func (s *Stream) readWithTypes(ctx context.Context, r *unitReader, p format.Part
 	}
 }
 
-// mayRetype reports whether column is allowed to change its type in the middle of a file.
-func (s *Stream) mayRetype(column string) bool {
+// mayRetype reports whether column c may change its type in the middle of a file, after the error cause.
+func (s *Stream) mayRetype(c format.Column, cause error) bool {
 	h := s.schema
-	return h != nil && s.Index == nil && s.Declared[column] == "" && (h.whole && h.filesMayDiffer() || h.shouldOmitMismatched())
+	if h == nil || s.Index != nil || s.Declared[c.Name] != "" {
+		return false
+	}
+	if !h.whole {
+		return h.shouldOmitMismatched()
+	}
+	// In a CSV file, the same cell would be a number in earlier rows and text in later ones. The error asks for the type.
+	changesValues := c.Kind != "" && fault.KindOf(cause) == fault.BadOption
+	return h.filesMayDiffer() && !changesValues
 }

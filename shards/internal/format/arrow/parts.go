@@ -38,6 +38,9 @@ type File struct {
 
 // Parts returns the non-empty parts of the file. hints provides the parsed metadata of schema.
 func (n *File) Parts(ctx context.Context, schema *arrow.Schema, hints *ipcfile.File) (parts []format.Part, err error) {
+	if schema.NumFields() == 0 && !slices.ContainsFunc(n.Rows, func(rows int) bool { return rows != 0 }) {
+		return nil, nil // pandas writes such a file for an empty DataFrame
+	}
 	if n.columns, err = n.flatten(schema, hints); err != nil {
 		return nil, n.Err(err)
 	}

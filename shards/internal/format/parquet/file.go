@@ -2,7 +2,6 @@ package parquet
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"io"
 	"iter"
@@ -44,9 +43,6 @@ func openFile(in io.ReaderAt, size int64) (*file, error) {
 				return err
 			}
 			f.fields, fields = append(f.fields, n), append(fields, n.Field)
-		}
-		if len(fields) == 0 {
-			return errors.New("the file has no columns")
 		}
 		var keys, values []string
 		for _, pair := range f.meta.KeyValueMetadata {

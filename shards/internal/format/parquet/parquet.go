@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"encoding/base64"
+	"errors"
 	"fmt"
 	"slices"
 
@@ -42,6 +43,11 @@ func open(ctx context.Context, in *format.File, set *format.Set) ([]format.Part,
 	footer, plain, err := readFooter(ctx, in)
 	if err != nil {
 		return nil, err
+	}
+	if len(footer.fields) == 0 && footer.meta.NumRows == 0 { // pandas writes such a file for an empty DataFrame
+		return nil, nil
+	} else if len(footer.fields) == 0 {
+		return nil, in.Err(errors.New("the file has no columns"))
 	}
 	t := arrowfile.File{File: in, Set: set, Wanted: set.Wanted, Whole: set.Mode.Whole, ImageNames: set.ImageNames, Cost: footer.cost}
 	t.Read = func(ctx context.Context, part int, chosen ipcfile.FieldMask, use func(arrays []arrow.Array, row int) error) (err error) {
@@ -88,7 +94,7 @@ func open(ctx context.Context, in *format.File, set *format.Set) ([]format.Part,
 	footer.restoreTimeZones(set.Mode.Whole)
 	t.OriginalSchema, _ = arrowfile.Schema(stored) // the schema may be missing, or use newer types
 	parts, err := t.Parts(ctx, footer.schema, hints)
-	noteVariants(parts, footer.variants(), set.Wanted)
+	rejectVariants(in, parts, footer.variants())
 	return parts, err
 }
 

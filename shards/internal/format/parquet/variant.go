@@ -8,11 +8,12 @@ import (
 
 	"github.com/apache/arrow/go/v15/arrow"
 
+	"github.com/shardfeed/shardfeed/internal/base/fault"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 )
 
-// A VARIANT holds a value of any type in a binary encoding, which this package does not decode. It is read as the
-// struct that stores it, with the fields metadata, value and typed_value, and the user gets a warning.
+// A VARIANT holds a value of any type in a binary encoding, which this package does not decode. The struct that
+// stores it, with the fields metadata, value and typed_value, is not what the user wants, so reading it is an error.
 
 // fieldPath holds the name of a top-level field, followed by the names of nested struct fields. Lists add no name.
 type fieldPath []string
@@ -70,29 +71,31 @@ func sparkVariants(sparkType any, path fieldPath) (paths []fieldPath) {
 	return slices.Concat(paths, sparkVariants(nested["elementType"], path), sparkVariants(nested["valueType"], path))
 }
 
-// noteVariants makes parts, which belong to one file, set a Note on each wanted column that overlaps one of variants.
-func noteVariants(parts []format.Part, variants []fieldPath, wanted format.Wanted) {
+// rejectVariants marks each column that overlaps one of variants as unreadable in parts, which belong to the file in.
+func rejectVariants(in *format.File, parts []format.Part, variants []fieldPath) {
 	if len(parts) == 0 || len(variants) == 0 {
 		return
 	}
-	notes := map[int]string{} // by column index
+	causes := map[int]error{} // by column index
 	for i, c := range parts[0].Columns {
 		path := fieldPath(slices.DeleteFunc(slices.Clone(c.Path), func(name string) bool { return name == "" })) // "" stands for a list
 		if len(path) == 0 {
 			path = fieldPath{c.Name}
 		}
-		if k := slices.IndexFunc(variants, path.overlaps); k >= 0 && wanted.Has(c.Name) {
-			notes[i] = format.MisreadNote(strings.Join(variants[k], "."),
-				"Parquet's VARIANT type is not decoded, so the rows contain its binary encoding instead of its values",
+		if k := slices.IndexFunc(variants, path.overlaps); k >= 0 {
+			causes[i] = in.Err(fault.Optionf("column %q has Parquet's VARIANT type, which is not supported; "+
 				"write the file again with the column cast to JSON or another type (to_json in Spark, ::JSON in DuckDB), "+
-					"or list only the other columns in Options.Columns")
+				"or list only the other columns in Options.Columns", strings.Join(variants[k], ".")))
 		}
 	}
 	for i, p := range parts {
+		for k, cause := range causes {
+			p.Columns[k].Fault = cause.Error()
+		}
 		parts[i].Read = func(ctx context.Context, write func([]format.Column) error) error {
 			return p.Read(ctx, func(columns []format.Column) error {
-				for k, note := range notes {
-					columns[k].Note = note
+				for k, cause := range causes {
+					columns[k] = format.UnreadableColumn(columns[k].Name, columns[k].Rows, cause)
 				}
 				return write(columns)
 			})

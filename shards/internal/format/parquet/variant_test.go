@@ -13,7 +13,7 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
-func TestOnlyWantedColumnsWithAVariantHaveANote(t *testing.T) {
+func TestOnlyColumnsWithAVariantAreUnreadable(t *testing.T) {
 	type event struct {
 		ID      int64 `parquet:"id"`
 		Payload any   `parquet:"payload,variant"`
@@ -48,18 +48,18 @@ func TestOnlyWantedColumnsWithAVariantHaveANote(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		var noted []string
+		var unreadable []string
 		err = parts[0].Read(t.Context(), func(columns []format.Column) error {
 			for _, column := range columns {
-				if format.IsMisreadNote(column.Note) {
-					noted = append(noted, column.Name)
+				if c.wanted.Has(column.Name) && strings.Contains(column.Fault, "VARIANT") {
+					unreadable = append(unreadable, column.Name)
 				}
 			}
 			return nil
 		})
-		slices.Sort(noted)
-		if got := strings.Join(noted, " "); err != nil || got != c.want {
-			t.Errorf("wanted %v, whole %v: got notes for %q and the error %v, want notes for %q", c.wanted, c.whole, got, err, c.want)
+		slices.Sort(unreadable)
+		if got := strings.Join(unreadable, " "); err != nil || got != c.want {
+			t.Errorf("wanted %v, whole %v: got faults in %q and the error %v, want faults in %q", c.wanted, c.whole, got, err, c.want)
 		}
 	}
 }
