@@ -107,9 +107,15 @@ def test_numeric_type_promotion_across_files_is_lossless(first, second):
     assert read_columns()["v"] == first + second.to_pylist()
 
 
-@pytest.mark.parametrize("columns", [([2**53 + 1], [0.5]), ([decimal.Decimal("0.12345678901234567891")],)])
-def test_precision_loss_warns_only_if_the_column_is_read(columns):
-    write_parquet_files(*columns)
+def test_rounding_an_integer_fails_only_if_the_column_is_read():
+    write_parquet_files([2**53 + 1], [0.5])
+    assert read_columns(columns=["id"])["id"][0] == 0
+    with pytest.raises(ValueError, match='"v".*would be rounded'):
+        read_columns()
+
+
+def test_precision_loss_warns_only_if_the_column_is_read():
+    write_parquet_files([decimal.Decimal("0.12345678901234567891")])
     assert read_columns(columns=["id"])["id"][0] == 0
     with pytest.warns(UserWarning, match='"v".*rounded'):
         read_columns()

@@ -160,10 +160,10 @@ def test_other_kinds_are_refused(tmp_path, values):
         read_column(tmp_path, 1, types={"v": "hash:5"})
 
 
-def test_category_of_lists_warns(tmp_path):
+def test_category_of_lists_is_refused(tmp_path):
     pq.write_table(pa.table({"genres": [["a", "b"], ["b", "a"]]}), tmp_path / "a.parquet")
-    with warns_once('"genres"', "each whole list is one category", "hash:N"):
-        assert Dataset(tmp_path, types={"genres": "category"}).categories == {"genres": ['["a","b"]', '["b","a"]']}
+    with pytest.raises(ValueError, match='"genres" contains lists.*hash:N'):
+        Dataset(tmp_path, types={"genres": "category"})[0]
 
 
 def test_write_keeps_more_names_than_a_schema_holds(tmp_path):

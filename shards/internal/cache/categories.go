@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 	"sync"
 
 	"github.com/shardfeed/shardfeed/shards/internal/format"
@@ -50,10 +51,12 @@ func (s *scan) collectCategories(ctx context.Context, all *retype.Collector, vis
 func (s *scan) findCategories(ctx context.Context, r retype.Options) (map[string][]string, error) {
 	var mu sync.Mutex
 	found, all, hasLists := retype.NewCollector(r), maps.Clone(r.Categories), map[string]bool{}
+	spelling := format.Verbatim
 	firstPart := map[string]partAddress{} // the first part that contains each column; its metadata may list the class names
 	err := s.collectCategories(ctx, found, func(at partAddress, seen *retype.Seen) {
 		mu.Lock()
 		defer mu.Unlock()
+		spelling = max(spelling, seen.Spelling)
 		for column := range seen.Names {
 			if first, ok := firstPart[column]; !ok || cmp.Or(at.Group-first.Group, at.Nth-first.Nth) < 0 {
 				firstPart[column] = at
@@ -70,12 +73,15 @@ func (s *scan) findCategories(ctx context.Context, r retype.Options) (map[string
 	for _, column := range slices.Sorted(maps.Keys(all)) {
 		if _, exists := firstPart[column]; !exists {
 			format.Warn(ctx, fmt.Sprintf("Options.Types has no effect: there is no column %q", column))
-		} else if hasLists[column] {
-			format.Warn(ctx, fmt.Sprintf("%s: column %q contains lists, and each whole list is one category; "+
-				"to get a code for each item, use the type hash:N in Options.Types", s.path, column))
 		}
 		known := all[column]
-		undeclared := found.Undeclared(column, known)
+		undeclared := found.Undeclared(column, known, spelling)
+		if found.ChangesCodes(column, known, spelling) {
+			format.NoteCorrection(ctx, "CSV cells such as 12.0 and True now have the categories of 12 and true")
+		}
+		if hasLists[column] { // a list gets no code, so that reading the column fails
+			undeclared = slices.DeleteFunc(undeclared, func(name string) bool { return strings.HasPrefix(name, "[") })
+		}
 		all[column] = slices.Concat(known, undeclared)
 		if len(r.Categories[column]) > 0 && len(undeclared) > 0 {
 			format.Warn(ctx, fmt.Sprintf("%s: column %q has categories that are not in the training split or the "+

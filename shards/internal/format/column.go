@@ -32,6 +32,7 @@ type Column struct {
 	Dictionary *Dictionary
 	Indices    []int32
 
+	Spelling  Spelling         // which texts get the same category or hash code
 	Encodings traits.Encodings // which values had a different type in the file, such as decimal
 	Keys      []Key            // the JSON keys of the whole block or table; see KeysOf
 

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/base/fault"
 	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
 )
 
@@ -68,8 +69,7 @@ func (c Column) FinestUnit() time.Duration {
 	return unit
 }
 
-// Convert is like As, but also converts time units, and fails if a value does not fit. If integers are rounded to
-// float64, it puts a warning in the result's Note.
+// Convert is like As, but also converts time units, and fails if a value does not fit or an integer would be rounded.
 func (c Column) Convert(to Column) (Column, error) {
 	if c.Kind != ipcfile.Number || to.Kind != ipcfile.Number {
 		return c.As(to), nil
@@ -93,8 +93,8 @@ func (c Column) Convert(to Column) (Column, error) {
 		if to.Type != batch.Float64 {
 			return c, fmt.Errorf("column %q has incompatible types %v and %v; convert the data to a single type", c.Name, to, c)
 		}
-		c.Note = fmt.Sprintf("column %q: integers beyond 2^53 are rounded because the column is float64 in other rows or "+
-			"files; store all values with the same integer type, or as text", c.Name)
+		return c, fault.Optionf("column %q has integers beyond 2^53, which would be rounded because other rows, other files or "+
+			"the fill value need float64; store all values with the same integer type or as text, and fill them with an integer", c.Name)
 	}
 	return c.As(to), nil
 }

@@ -40,8 +40,10 @@ type SharedCSV struct {
 	Agree    bool `json:"agree,omitempty"`    // there are several files, all with the same first line
 	Differ   bool `json:"differ,omitempty"`   // the first lines differ
 	Headless bool `json:"headless,omitempty"` // Spark wrote the files without a header
-	// Large holds type inference flags for each column that contains large numbers. It is not stored, because an
-	// index already records the resulting types.
+	// Marks holds the type inference flags of the decimal marks that the files show, if they may have either mark.
+	Marks uint16 `json:"marks,omitempty"`
+	// Large holds type inference flags for each column that contains large numbers or leading zeros. It is not stored,
+	// because an index already records the resulting types.
 	Large map[string]uint16 `json:"-"`
 }
 

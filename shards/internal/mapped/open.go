@@ -132,6 +132,11 @@ func (t *Table) openShards(ctx context.Context, files Files) error {
 			return err
 		}
 	}
+	if len(t.shards) > 0 && len(t.opts.Hashes) > 0 {
+		if err := t.opts.CheckHashedColumns(t.shards[0].File.Names(), len(t.opts.Columns)+len(t.opts.Matrices) == 0); err != nil {
+			return err
+		}
+	}
 	if t.opts.Warn != nil && len(t.shards) > 0 {
 		t.opts.Warn(append(t.collectWarnings(t.shards[0].File), t.blobfuseWarnings(ctx)...))
 	}

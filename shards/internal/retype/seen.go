@@ -23,6 +23,8 @@ type Seen struct {
 	Names   map[string]map[string]bool // incomplete unless WorthLogging is true
 	Classes map[string][]string        // class names stored in the file
 	Lists   map[string]bool            // whether the column contains lists
+	// Spelling is the spelling of the part's text.
+	Spelling format.Spelling `json:",omitempty"`
 
 	numNames int
 }
@@ -68,6 +70,7 @@ func (all *Collector) AddBlock(part *Seen, columns []format.Column) error {
 		}
 		part.Classes[c.Name] = c.Classes
 		part.Lists[c.Name] = part.Lists[c.Name] || c.HasJSONLists()
+		part.Spelling = max(part.Spelling, c.Spelling)
 		var unknown []string
 		inPart := part.Names[c.Name]
 		note := func(name []byte) (int64, error) {
@@ -129,14 +132,35 @@ func (all *Collector) add(column string, names []string) error {
 	return nil
 }
 
-// Undeclared returns the sorted names of a column that are not in declared. Call it once for each column, after all
-// names have been added.
-func (all *Collector) Undeclared(column string, declared []string) []string {
-	found := all.columns[column].names
+// Undeclared returns the sorted, canonical names of a column's values that are not in declared under any spelling. Call it
+// after all names have been added.
+func (all *Collector) Undeclared(column string, declared []string, spelling format.Spelling) []string {
+	found := make(map[string]struct{}, len(all.columns[column].names))
+	for name := range all.columns[column].names {
+		found[canonical(name, spelling)] = struct{}{}
+	}
 	for _, name := range declared {
-		delete(found, name)
+		delete(found, canonical(name, spelling))
 	}
 	names := slices.Collect(maps.Keys(found))
 	format.SortCategories(names)
 	return names
+}
+
+// ChangesCodes reports whether spelling gives any value of a column another code than it would get verbatim.
+func (all *Collector) ChangesCodes(column string, declared []string, spelling format.Spelling) bool {
+	isRespelled := func(name string) bool { return canonical(name, spelling) != name }
+	names := slices.AppendSeq(slices.Clone(declared), maps.Keys(all.columns[column].names))
+	if !slices.ContainsFunc(names, isRespelled) {
+		return false
+	}
+	isSame := func(verbatim, name string) bool { return canonical(verbatim, spelling) == name }
+	return !slices.EqualFunc(all.Undeclared(column, declared, format.Verbatim), all.Undeclared(column, declared, spelling), isSame)
+}
+
+func canonical(name string, spelling format.Spelling) string {
+	if text := spelling.Canonical([]byte(name)); string(text) != name {
+		return string(text)
+	}
+	return name
 }

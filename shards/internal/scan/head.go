@@ -253,6 +253,9 @@ func (s *Stream) buildSchema(sample *schemaSample, u *Unit) (*streamSchema, erro
 				u.path, name, h.allNames[:min(len(h.allNames), 50)], h.typeNames())
 		}
 	}
+	if err := h.readOptions.CheckHashedColumns(h.allNames, h.wanted == nil); err != nil {
+		return nil, err
+	}
 	if len(h.types) == 0 {
 		return nil, fault.Optionf("shards: Options.Matrices: the first rows of %s have none of the columns %v "+
 			"(available columns: %q)", u.path, h.wanted, h.allNames[:min(len(h.allNames), 50)])

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"math"
 	"slices"
 	"strings"
 	"sync"
@@ -114,11 +115,14 @@ type dataset struct {
 
 	hasExplicitFormat bool // whether Options.Format is set
 
+	isOldIndex   bool   // see format.Choice.IsOldIndex
+	decimalMarks traits // the decimal marks that the sampled files show
+
 	// Whether the sampled files all start with the same row, or with different rows. Both are false for a single
 	// file.
 	firstRowsMatch, firstRowsDiffer bool
 	isHeaderless                    bool              // whether the files are Spark output without a header row
-	largeNumberTraits               map[string]traits // the value traits of columns whose large numbers affect all files
+	largeNumberTraits               map[string]traits // the value traits of columns whose large or padded numbers affect all files
 	shared                          format.SharedCSV  // the result of an earlier compareFiles call on the whole dataset
 
 	mutex    sync.Mutex
@@ -155,10 +159,10 @@ func open(ctx context.Context, set *format.Set) ([]format.Part, error) {
 		}
 		s.types[column] = columnType{typ: t, allowed: t.allowedTraits()}
 	}
-	for column := range set.Hashes { // cells are hashed as they are written
+	for column := range set.Hashes {
 		s.types[column] = columnType{typ: typeText, allowed: typeText.allowedTraits()}
 	}
-	s.hashes = set.Hashes
+	s.hashes, s.isOldIndex = set.Hashes, set.Choice.IsOldIndex
 	if err := s.loadOrCompareFiles(ctx, set); err != nil {
 		return nil, err
 	}
@@ -207,6 +211,9 @@ func (s *dataset) compareFiles(ctx context.Context, set *format.Set) error {
 			numbers += t.numericHeads
 			firstLines[t.firstLine] = true
 		}
+		if t.notation.decimal == 0 {
+			s.decimalMarks |= decimalMarks(columns)
+		}
 		for i, c := range columns {
 			byName[t.names[i]] |= c.traits
 			byPosition[fmt.Sprintf("f%d", i)] |= c.traits
@@ -223,7 +230,7 @@ func (s *dataset) compareFiles(ctx context.Context, set *format.Set) error {
 	if s.isHeaderless {
 		s.largeNumberTraits = byPosition
 	}
-	maps.DeleteFunc(s.largeNumberTraits, func(_ string, t traits) bool { return t&hasLarge == 0 || t&hasText != 0 })
+	maps.DeleteFunc(s.largeNumberTraits, func(_ string, t traits) bool { return t&(hasLarge|hasLeadingZeros) == 0 || t&hasText != 0 })
 	return err
 }
 
@@ -239,15 +246,14 @@ func (f *file) inferTypes(ctx context.Context, limit int) (map[string]columnType
 	if err != nil || len(columns) == 0 { // an empty file has no columns
 		return nil, err
 	}
+	ambiguous := t.ambiguousColumns(columns)
+	if len(ambiguous) > 0 && limit < math.MaxInt && !f.set.mode.Streamed { // a later row may show the decimal mark
+		return f.inferTypes(ctx, math.MaxInt)
+	}
 	types, fileTypes := map[string]columnType{}, make([]fieldType, len(columns))
 	for i, name := range t.names {
-		all := columns[i].traits | f.set.largeNumberTraits[name]
-		c := columnType{typ: all.fieldType(), lossy: hasLeadingZeros, isInferred: true}
-		c.allowed = c.typ.allowedTraits()
-		if c.typ == typeFloat {
-			c.allowed &^= hasInexact | (hasPoint|hasComma)&^all
-		}
-		types[name], fileTypes[i] = c, columns[i].traits.fieldType()
+		types[name] = t.inferColumnType(ctx, name, columns[i].traits|f.set.largeNumberTraits[name], ambiguous[name])
+		fileTypes[i] = columns[i].traits.inferredType()
 	}
 	for _, name := range slices.Sorted(maps.Keys(f.set.types)) {
 		// For a stream, Options.Types may declare columns of later files. A hashed column may come from a directory's name.
@@ -265,13 +271,15 @@ func (f *file) inferTypes(ctx context.Context, limit int) (map[string]columnType
 func (s *dataset) typesFromSchema(columns []format.Column) map[string]columnType {
 	types := map[string]columnType{}
 	for _, column := range columns {
-		c := columnType{typ: fieldTypeOf(column), lossy: hasLeadingZeros, isInferred: s.mode.Streamed}
+		c := columnType{typ: fieldTypeOf(column), isInferred: s.mode.Streamed, isMerged: true}
 		if column.Fault != "" {
 			c.typ = typeText
 		}
 		c.allowed = c.typ.allowedTraits()
+		if s.mode.Streamed && c.typ != typeText && !s.isOldIndex {
+			c.allowed &^= hasPadding
+		}
 		if c.typ == typeFloat {
-			c.lossy |= hasInexact
 			c.allowed |= hasBool // a boolean column may be float64 because of its fill value for nulls
 		}
 		if c.typ == typeFloat && s.mode.Streamed {
@@ -294,6 +302,7 @@ func (s *dataset) typesFromSchema(columns []format.Column) map[string]columnType
 func (s *dataset) loadOrCompareFiles(ctx context.Context, set *format.Set) error {
 	if set.Shared != nil {
 		s.shared = set.Shared.CSV
+		s.decimalMarks = traits(set.Shared.CSV.Marks)
 		s.firstRowsMatch = set.Shared.CSV.Agree
 		s.firstRowsDiffer = set.Shared.CSV.Differ
 		s.isHeaderless = set.Shared.CSV.Headless
@@ -302,6 +311,7 @@ func (s *dataset) loadOrCompareFiles(ctx context.Context, set *format.Set) error
 	err := s.compareFiles(ctx, set)
 	if set.Learned != nil {
 		set.Learned.CSV = format.SharedCSV{Agree: s.firstRowsMatch, Differ: s.firstRowsDiffer, Headless: s.isHeaderless, Large: map[string]uint16{}}
+		set.Learned.CSV.Marks = uint16(s.decimalMarks)
 		for column, all := range s.largeNumberTraits {
 			set.Learned.CSV.Large[column] = uint16(all)
 		}

@@ -96,7 +96,7 @@ func (t *rowReader) findHeader(ctx context.Context) error {
 		t.warnIfTabsAreIgnored(head[l.tableOffset:])
 	}
 	t.notation = t.opts.notation
-	if t.separator != ';' {
+	if t.separator != ';' && !l.hasDecimalCommas {
 		t.notation.decimal = cmp.Or(t.notation.decimal, '.')
 	}
 	return nil
@@ -139,6 +139,7 @@ type layout struct {
 	headSize, tableOffset   int // the number of bytes examined, and the offset of the table within them
 	textHeads, numericHeads int // how many numeric columns have text, or a number, in the first row
 	quoteAll                bool
+	hasDecimalCommas        bool   // whether the file has tabs, and its first rows show decimal commas
 	firstRowIsDataLike      bool   // whether the first row resembles data rather than a header
 	doubt                   string // the result of formatDoubt, if the format was guessed
 	separatorDoubt          string // the result of separatorDoubt, if the separator was guessed
@@ -168,6 +169,7 @@ func (t *rowReader) detectLayout(head fileHead, isWholeFile bool, known quoting)
 	rows := head.rows(l.dialect)
 	l.textHeads, l.numericHeads = rows.countNumericColumnHeads()
 	l.firstRowIsDataLike = !t.opts.isSet("header") && !t.csv.set.firstRowsMatch && rows.firstRowLooksLikeData()
+	l.hasDecimalCommas = l.separator == '\t' && !t.csv.set.isOldIndex && rows.showDecimalCommas()
 	l.quoteAll = !slices.ContainsFunc(rows, func(r headRow) bool { return !r.allQuoted })
 	if t.csv.isFormatGuessed() {
 		l.doubt = l.formatDoubt(t.File.Name, head)

@@ -119,18 +119,9 @@ func guessThousandsSeparator(field []byte) string {
 
 const plainDigitsAdvice = "write numbers as plain digits with an optional leading minus sign and no unit"
 
-const ambiguousDecimalWarning = "value %q is read as a decimal fraction, but may contain a thousands separator; " +
-	"set decimal=%q or thousands=%[2]q in the csv option"
-
-// addColumnWarnings records warnings about columns that look numeric but are read as text, and about decimal marks
-// that might be thousands separators. firstLine is the line number of the first data row.
+// addColumnWarnings records warnings about columns that look numeric but are read as text.
+// firstLine is the line number of the first data row.
 func (t *rowReader) addColumnWarnings(columns []columnStats, firstLine int) {
-	var marks traits // the characters that are known to be decimal marks
-	for _, c := range columns {
-		if c.hasDefiniteFraction && c.traits.fieldType() == typeFloat {
-			marks |= c.traits & (hasPoint | hasComma)
-		}
-	}
 	for i, c := range columns {
 		name, typ := t.names[i], c.traits.fieldType()
 		if _, given := t.csv.set.types[name]; given {
@@ -142,8 +133,6 @@ func (t *rowReader) addColumnWarnings(columns []columnStats, firstLine int) {
 				append([]any{c.firstText.text}, args...)...)
 		}
 		switch {
-		case typ == typeFloat && !c.hasDefiniteFraction && c.traits&marks == 0 && c.firstDecimal.line > 0:
-			t.warnings.add(c.firstDecimal.line, name, ambiguousDecimalWarning, c.firstDecimal.text, guessThousandsSeparator(c.firstDecimal.text))
 		case typ != typeText || c.traits&hasBool != 0:
 		case c.textCount == 0 && c.firstLarge.line > 0:
 			t.warnings.add(c.firstLarge.line, name, "the column is read as text because no numeric type can represent both %s and "+

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"math"
 	"slices"
+	"sync"
 	"unicode/utf8"
 
 	"github.com/shardfeed/shardfeed/batch"
@@ -16,10 +17,23 @@ import (
 
 // columnType specifies how the fields of a column are parsed.
 type columnType struct {
-	typ        fieldType
-	allowed    traits // the value traits that the column accepts; any other trait is a type mismatch
-	lossy      traits // the traits that cause a warning because parsing loses information
-	isInferred bool   // whether typ was inferred, and so may change after a mismatch
+	typ         fieldType
+	allowed     traits // the value traits that the column accepts; any other trait is a type mismatch
+	isInferred  bool   // whether typ was inferred, and so may change after a mismatch
+	isMerged    bool   // whether typ comes from the dataset's schema, and so possibly from other files
+	isTwoDigits bool   // whether the column has leading zeros, so that a value of 100 or more makes it text
+	fault       error  // why the column cannot be read, or nil
+}
+
+// takesWholeFloat reports whether a field with the traits t must be passed to notation.parseWhole.
+func (c *columnType) takesWholeFloat(t traits) bool {
+	return t&hasFloat != 0 && !c.isInferred && (c.typ == typeInt || c.typ == typeUint)
+}
+
+// wouldRound reports whether a field with the traits t is an integer that the column would round, although the user has
+// not asked for floats.
+func (c *columnType) wouldRound(t traits) bool {
+	return t&(hasInexact|hasFloat) == hasInexact && c.isMerged && c.typ == typeFloat
 }
 
 // readRows decodes the file with the given column types, and passes each block of rows to write. It returns
@@ -43,17 +57,23 @@ func (f *file) readRows(ctx context.Context, types map[string]columnType, write 
 	t.AppendRecords = t.appendRowsFast
 	reader := text.ParallelDecoder{File: f.Name, Next: t.Segments(t.next), Columns: func(*text.Segment) int { return len(columns) }}
 	reader.Serial = f.set.mode.Streamed
+	marks := sync.OnceValues(func() (traits, error) { return f.surveyMarks(ctx) })
 	reader.Decode = func(ctx context.Context, p *text.Segment, rows *format.Rows) error {
-		d := decoder{t, splitter{dialect: dialect}, rows, slices.Clone(columns), make([]*format.Builder, len(columns)), format.ColumnErrors{}}
+		d := decoder{t, splitter{dialect: dialect}, rows, slices.Clone(columns), make([]*format.Builder, len(columns)), format.ColumnErrors{}, marks}
 		if reader.Serial {
 			d.columns = columns // keep the changes of widenType for the rest of the file
 		}
 		return d.decodeSegment(ctx, p)
 	}
+	finisher := newBlockFinisher(t, columns)
 	hasStreamedBackslash := false
 	err = reader.Read(ctx, func(columns []format.Column) error {
 		for i := range columns {
 			columns[i].Index = t.hasIndexColumn && columns[i].Name == t.names[0]
+		}
+		columns, err := finisher.finish(ctx, columns)
+		if err != nil {
+			return err
 		}
 		if reader.Serial { // warn now, since a stream may reach the end of the file much later
 			hasStreamedBackslash = t.firstBackslashLine > 0
@@ -82,6 +102,7 @@ type decoder struct {
 	columns  []columnType
 	builders []*format.Builder // the builder for each column; nil until a value has established its type
 	faults   format.ColumnErrors
+	marks    func() (traits, error) // returns the result of file.surveyMarks
 }
 
 // decodeSegment decodes all rows of p. It decodes runs of rows in bulk where possible, and falls back to one row at a
@@ -112,7 +133,9 @@ func (d *decoder) decodeSegment(ctx context.Context, p *text.Segment) error {
 		}
 	}
 	for name, err := range d.faults {
-		d.rows.Lookup(name).Column = format.UnreadableColumn(name, d.rows.Len(), err)
+		if b := d.rows.Lookup(name); b != nil { // nil if the column's only row was skipped
+			b.Column = format.UnreadableColumn(name, d.rows.Len(), err)
+		}
 	}
 	return nil
 }
@@ -186,8 +209,12 @@ func (d *decoder) appendText(i int, field []byte) error {
 func (d *decoder) appendNumber(i int, field []byte, line int) error {
 	c := &d.columns[i]
 	t, bits, float := d.t.notation.parse(field)
-	if t&^c.allowed != 0 && c.isInferred && d.t.csv.set.mode.Streamed {
-		d.widenType(i, t, field, line)
+	if c.takesWholeFloat(t) {
+		t, bits, float = d.t.notation.parseWhole(field)
+	} else if t&^c.allowed != 0 && c.isInferred && d.t.csv.set.mode.Streamed {
+		if err := d.widenType(i, t, field, line); err != nil {
+			return err
+		}
 	}
 	switch {
 	case t == 0:
@@ -198,14 +225,9 @@ func (d *decoder) appendNumber(i int, field []byte, line int) error {
 		return format.ErrType
 	case t&^c.allowed != 0:
 		return fmt.Errorf("column %q: cannot parse %.40q as %s", d.t.names[i], field, fieldTypeNames[c.typ])
-	case t&c.lossy&hasInexact != 0:
-		c.lossy &^= hasInexact
-		d.t.warnings.add(line, d.t.names[i], "value %.40s is rounded because the column is float64 in other files; "+
-			"set its type to string, uint64 or float64 (Options.Types)", field)
-	case t&c.lossy != 0:
-		c.lossy &^= hasLeadingZeros
-		d.t.warnings.add(line, d.t.names[i], "value %.40q is read as a number and loses its leading zeros; "+
-			"set the column type to string or %s (Options.Types)", field, fieldTypeNames[c.typ])
+	case c.wouldRound(t):
+		d.failColumn(i, d.t.cellError(d.t.names[i], line, "value %.40s would be rounded because the column is float64 in other "+
+			"rows or files; set its type to string, or to float64 to round the values (Options.Types)", field))
 	}
 	if c.typ == typeFloat {
 		bits = math.Float64bits(float)
@@ -228,6 +250,13 @@ func (d *decoder) appendNumber(i int, field []byte, line int) error {
 		b.Data = binary.NativeEndian.AppendUint64(b.Data, bits)
 	}
 	return nil
+}
+
+// failColumn makes column i unreadable, unless it already is. The row is not bad, so it is never skipped.
+func (d *decoder) failColumn(i int, err error) {
+	if name := d.t.names[i]; d.faults[name] == nil {
+		d.faults[name] = err
+	}
 }
 
 func (d *decoder) appendNull(i int) error {

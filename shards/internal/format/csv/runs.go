@@ -189,11 +189,14 @@ func (r *runDecoder) parseNumberSlow(column, row int, fastType fieldType, mark b
 	}
 	c := &r.columns[column]
 	t, bits, float := r.t.notation.parse(field)
+	if c.takesWholeFloat(t) {
+		t, bits, float = r.t.notation.parseWhole(field)
+	}
 	r.values[row] = bits
 	if t == 0 {
 		r.nulls = append(r.nulls, row)
 	} else if c.typ == typeFloat {
 		r.values[row] = math.Float64bits(float)
 	}
-	return t&(^c.allowed|c.lossy) == 0
+	return t&^c.allowed == 0 && !c.wouldRound(t)
 }

@@ -14,37 +14,43 @@ const hasDecimalMark = hasPoint | hasComma
 
 // widenType widens the type of column i while streaming, so that it accepts field, whose traits are t. It leaves the
 // type unchanged if widening would alter an earlier value.
-func (d *decoder) widenType(i int, t traits, field []byte, line int) {
+func (d *decoder) widenType(i int, t traits, field []byte, line int) error {
 	c, name := &d.columns[i], d.t.names[i]
 	numbers := typeFloat.allowedTraits() &^ hasDecimalMark
+	if !d.t.csv.set.isOldIndex {
+		numbers &^= hasPadding
+	}
 	exact := d.t.csv.set.mode.Exact
 	if exact { // without streaming, large numbers (or booleans among numbers) may turn the column into text
 		numbers &^= hasLarge
 	}
-	oldType := c.typ
 	switch {
 	// A boolean column that is float64 because of its fill value for nulls.
 	case c.typ == typeFloat && c.allowed == 0 && t == hasBool && !exact:
 		c.allowed = hasBool
 	case t&^typeFloat.allowedTraits() != 0 || c.allowed&(hasDecimalMark|hasBool) != 0:
-		return
+		return nil
 	case c.typ == typeFloat && c.allowed == 0:
 		c.allowed = numbers | t&hasDecimalMark
 	case c.typ == typeFloat:
 		c.allowed |= t & hasDecimalMark
 	case c.typ == typeNull || c.typ == typeInt:
 		if before := d.rows.Lookup(name); t&hasInexact != 0 || before != nil && !before.Fits(batch.Float64) {
-			return
+			return nil
 		}
 		c.typ = typeFloat
 		c.allowed = numbers&^hasInexact | t&hasDecimalMark
 		d.builders[i] = nil // Rows.Set converts the column
 	}
-	doubtful := t&hasComma != 0 || t&hasPoint != 0 && oldType == typeInt
-	guessesDecimalMark := d.t.notation.decimal == 0 && c.typ == typeFloat
-	if mark := guessThousandsSeparator(field); doubtful && mark != "" && guessesDecimalMark {
-		d.t.warnings.add(line, name, ambiguousDecimalWarning, field, mark)
+	mayBeGrouped := t&hasDecimalMark != 0 && d.t.notation.decimal == 0 && guessThousandsSeparator(field) != ""
+	if !mayBeGrouped || c.typ != typeFloat || d.t.csv.set.isOldIndex {
+		return nil
 	}
+	marks, err := d.marks()
+	if err == nil && t&marks == 0 {
+		d.failColumn(i, d.t.ambiguousMarkError(name, savedText{field, line}))
+	}
+	return err
 }
 
 // streamTypeError returns the error for a field that does not match typ, the type inferred from the first rows of a

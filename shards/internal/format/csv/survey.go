@@ -75,8 +75,11 @@ func (c *columnStats) add(n *notation, field []byte, line int) {
 			*first = savedText{bytes.Clone(field[:min(len(field), 64)]), line}
 		}
 	}
-	t, _, _ := n.parse(field)
+	t, _, value := n.parse(field)
 	c.traits |= t
+	if t&hasInteger != 0 && value >= 100 {
+		c.traits |= hasHundreds
+	}
 	if t == hasText {
 		keep(&c.firstText)
 		c.textCount++
@@ -107,6 +110,7 @@ func (c *columnStats) addColumn(n *notation, g *grid, column int, lines []int) {
 	if c.hasDefiniteFraction {
 		fastType, mark = n.fastPathType(typeFloat, c.traits)
 	}
+	largest := int64(0)
 	for row := 0; row < len(lines) && !c.isClearlyText(); row++ {
 		end := row + g.parseNumbersFast(column, row, len(lines), fastType, mark)
 		for ; row < end && fastType == typeInt; row++ {
@@ -116,11 +120,15 @@ func (c *columnStats) addColumn(n *notation, g *grid, column int, lines []int) {
 				break
 			}
 			c.traits, c.numberCount = c.traits|hasInteger|hasMinus*traits(v>>63), c.numberCount+1
+			largest = max(largest, int64(v))
 		}
 		c.numberCount, row = c.numberCount+end-row, end
 		if row < len(lines) {
 			field, _ := g.field(column, row)
 			c.add(n, field, lines[row])
 		}
+	}
+	if largest >= 100 {
+		c.traits |= hasHundreds
 	}
 }

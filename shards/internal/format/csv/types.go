@@ -57,13 +57,15 @@ const (
 	hasMinus               // a negative integer
 	hasUnsigned            // an integer that fits only in uint64
 	hasHuge                // an integer that fits in neither int64 nor uint64
-	hasLeadingZeros        // an integer with leading zeros
+	hasLeadingZeros        // an unsigned integer with leading zeros
 	hasFloat               // a fraction, an exponent, or infinity
 	hasPoint               // a decimal point
 	hasComma               // a decimal comma
 	hasInexact             // a number whose integer part float64 would round
 	hasExtreme             // a number that overflows or underflows float64
 	hasText                // any other text
+	hasPadding             // an unsigned integer with leading zeros and at least three digits
+	hasHundreds            // an integer of at least 100; only columnStats records this trait
 
 	hasNumber = hasInteger | hasHuge | hasFloat
 	hasLarge  = hasUnsigned | hasHuge | hasInexact | hasExtreme
@@ -84,17 +86,45 @@ func (t traits) fieldType() fieldType {
 	return typeText
 }
 
+// isPaddedID reports whether the values with the traits t are identifiers such as 007, which must keep their leading
+// zeros. Integers of at most two digits are not, because months, days and hours are written that way.
+func (t traits) isPaddedID() bool {
+	const hasBoth = hasLeadingZeros | hasHundreds
+	return t&hasPadding != 0 || t&(hasBoth|hasFloat) == hasBoth
+}
+
+// inferredType is like fieldType, but keeps zero-padded identifiers as text.
+func (t traits) inferredType() fieldType {
+	if t.isPaddedID() {
+		return typeText
+	}
+	return t.fieldType()
+}
+
+// leadingZeroTraits returns the traits that an integer has because of its leading zeros. A sign marks a quantity of fixed
+// width, such as +0123, which is an ordinary number.
+func leadingZeroTraits(numDigits int, isSigned bool) traits {
+	switch {
+	case isSigned:
+		return 0
+	case numDigits > 2:
+		return hasLeadingZeros | hasPadding
+	}
+	return hasLeadingZeros
+}
+
 // allowedTraits returns the traits that a value may have and still be parsed as type t.
 func (t fieldType) allowedTraits() traits {
+	const hasAnyInteger = hasInteger | hasLeadingZeros | hasPadding | hasHundreds | hasInexact
 	switch t {
 	case typeNull:
 		return 0
 	case typeBool:
 		return hasBool
 	case typeInt:
-		return hasInteger | hasLeadingZeros | hasInexact | hasMinus
+		return hasAnyInteger | hasMinus
 	case typeUint:
-		return hasInteger | hasLeadingZeros | hasInexact | hasUnsigned
+		return hasAnyInteger | hasUnsigned
 	case typeFloat:
 		return ^(hasBool | hasExtreme | hasText)
 	}
@@ -148,6 +178,24 @@ func (n *notation) parse(text []byte) (t traits, integer uint64, float float64) 
 	return t, integer, float
 }
 
+// parseWhole parses a field with the trait hasFloat as an integer, if its value is whole. pandas writes 12.0 in a column
+// that has nulls, and R writes 1e+05. For any other field, the result is that of parse.
+func (n *notation) parseWhole(field []byte) (t traits, integer uint64, float float64) {
+	t, integer, float = n.parse(field)
+	if bytes.ContainsAny(field, "eE") {
+		if t.isExactNumber() && float == math.Trunc(float) && math.Abs(float) < 1<<53 {
+			return parseInteger(strconv.FormatFloat(float, 'f', 0, 64))
+		}
+		return t, integer, float
+	}
+	text := bytes.TrimRight(bytes.TrimSpace(field), "0")
+	endsInMark := len(text) > 1 && n.decimalMarkTrait(text[len(text)-1]) != 0
+	if !endsInMark || n.decimal == 0 && guessThousandsSeparator(field) != "" {
+		return t, integer, float
+	}
+	return n.parseValue(text[:len(text)-1])
+}
+
 // parseValue is like parse, but ignores na_values. text must not be empty.
 func (n *notation) parseValue(text []byte) (t traits, integer uint64, float float64) {
 	digits, mark := text, -1
@@ -181,7 +229,7 @@ func (n *notation) parseValue(text []byte) (t traits, integer uint64, float floa
 		float = float64(integer) / math.Pow10(len(digits)-1-mark)
 		integer = 0
 	case digits[0] == '0' && len(digits) > 1:
-		t, float = hasInteger|hasLeadingZeros, float64(integer)
+		t, float = hasInteger|leadingZeroTraits(len(digits), text[0] == '-'), float64(integer)
 	default:
 		t, float = hasInteger, float64(integer)
 	}
@@ -292,7 +340,7 @@ func parseInteger(text string) (t traits, integer uint64, float float64) {
 		t |= hasInexact
 	}
 	if digits[0] == '0' && len(digits) > 1 {
-		t |= hasLeadingZeros
+		t |= leadingZeroTraits(len(digits), len(digits) < len(text))
 	}
 	switch {
 	case minus && integer != 0:

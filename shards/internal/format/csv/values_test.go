@@ -23,12 +23,15 @@ import (
 var csvCases = []struct{ text, settings, want, said string }{
 	// Numbers.
 	{"id;mass\r\n1;12,5\r\n2;-0,25\r\n", "", `id[1 2] mass[12.5 -0.25]`, ""},
-	{"a;b\n1,200;1\n", "", `a[1.2] b[1]`, `line 2: column "a": value "1,200" is read as a decimal fraction`},
+	{"a;b\n1,200;1\n", "", "", `line 2: column "a": value "1,200" may be a fraction`},
 	{"a;b\n1,200;0,5\n", "", `a[1.2] b[0.5]`, ""},
-	{"a;b\n1.200;0,5\n", "", `a[1.2] b[0.5]`, `thousands="."`},
+	{"a;b\n1.200;0,5\n", "", "", `thousands="."`},
 	{"a;b\n1.200;1.000,5\n", "thousands=.", `a[1200] b[1000.5]`, ""},
 	{"a;b\n1.5;1\n2,5;1\n", "", `a["1.5" "2,5"] b[1 1]`, "periods and commas"},
-	{"a\tb\n8,20\t1\n", "", `a["8,20"] b[1]`, `decimal=","`},
+	{"a\tb\n8,20\t1\n", "", `a[8.2] b[1]`, "decimal commas between tabs"},
+	{"labels\tb\n8,20\t1\n", "", `labels["8,20"] b[1]`, `decimal=","`},
+	{"a\tb\n8,20\t0.5\n", "", `a["8,20"] b[0.5]`, `decimal=","`},
+	{"a\tb\n1,200\t1.200\n", "", `a["1,200"] b[1.2]`, `thousands=","`},
 	{"a\tb\n8,20\t1\n", "decimal=,", `a[8.2] b[1]`, ""},
 	{"a\n5\n\"1,234\"\n", "", `a["5" "1,234"]`, `line 3: column "a": value "1,234" causes the column to be read as text; if the value contains a thousands separator`},
 	{"a,b\n\"1,234\",\"1,2\"\n1,x\n", "thousands=,", `a[1234 1] b["1,2" "x"]`, ""},
@@ -41,7 +44,9 @@ var csvCases = []struct{ text, settings, want, said string }{
 	{"a\n0.5\n9007199254740994", "", `a[0.5 9.007199254740994e+15]`, ""},
 	{"a,b\n1e999,1e-999", "", `a["1e999"] b["1e-999"]`, "exactly"},
 	{"a\n5e-324\n-inf\nNAN\n0e-999", "", `a[5e-324 -Inf null 0]`, ""},
-	{"zip\n12\n007", "", `zip[12 7]`, `line 3: column "zip": value "007" is read as a number`},
+	{"zip\n12\n007", "", `zip["12" "007"]`, "zero-padded IDs"},
+	{"id\n07\n7\n123", "", `id["07" "7" "123"]`, "zero-padded IDs"},
+	{"month,offset,x\n01,-005,01\n12,+0100,100.5", "", `month[1 12] offset[-5 100] x[1 100.5]`, ""},
 	{"a,b\nNA,\"\"\nDE,\nNone,x", "", `a["NA" "DE" "None"] b["" null "x"]`, ""},
 	{"\"a\",\"b\"\n1,\"\"\n2,\"x\"", "", `a[1 2] b["" "x"]`, ""},
 	{"a\n1\n?\n2", "", `a["1" "?" "2"]`, "na_values"},
@@ -126,7 +131,14 @@ func readCSVText(t *testing.T, text, settings string) ([]format.Column, string) 
 		return nil, err.Error()
 	}
 	read := parts[0].Read
-	parts[0].Read = func(_ context.Context, write func([]format.Column) error) error { return read(ctx, write) }
+	parts[0].Read = func(_ context.Context, write func([]format.Column) error) error {
+		return read(ctx, func(columns []format.Column) error {
+			if i := slices.IndexFunc(columns, func(c format.Column) bool { return c.Fault != "" }); i >= 0 {
+				return errors.New(columns[i].Fault)
+			}
+			return write(columns)
+		})
+	}
 	columns, err := parttest.ReadAll(parts)
 	if errors.Is(err, format.ErrType) {
 		t.Errorf("no type fits: %v", err)
@@ -177,7 +189,9 @@ func TestCSVInferenceUsesAllRows(t *testing.T) {
 	head := "n\tx\tt\n" + strings.Repeat("1\t0.5\t"+strings.Repeat("a", 1000)+"\n", rows)
 	for _, c := range []struct{ tail, want, said string }{
 		{"18446744073709551615\t9007199254740993\ta", `n[18446744073709551615] x["9007199254740993"] t["a"]`, "exactly"},
-		{"007\t1\ta", `n[7] x[1] t["a"]`, "line 1102"},
+		{"007\t007\ta", `n["007"] x["007"] t["a"]`, "zero-padded IDs"},
+		{"07\t1\ta", `n[7] x[1] t["a"]`, ""},
+		{"07\t1\ta\n123\t1\ta", `n["07" "123"] x[1 1] t["a" "a"]`, "zero-padded IDs"},
 		{"1\t1\t\"a\n2\t2\tb\"", `n[1 2] x[1 2] t["\"a" "b\""]`, "quoting=none"},
 		{"1\t1\t\"a\n2\t2\tb", `n[1 2] x[1 2] t["\"a" "b"]`, "quoting=none"},
 		{"1\t1\t" + `"a\"b"`, `n[1] x[1] t["a\"b"]`, ""},
@@ -185,6 +199,16 @@ func TestCSVInferenceUsesAllRows(t *testing.T) {
 		columns, said := readCSVText(t, head+c.tail, "")
 		if got := formatColumns(columns, rows); got != c.want || !strings.Contains(said, c.said) {
 			t.Errorf("%q: got %s (%s), want %s (%s)", c.tail, got, said, c.want, c.said)
+		}
+	}
+}
+
+func TestLateRowDecidesNotationOfNumbers(t *testing.T) {
+	const rows = 1100
+	for _, c := range []struct{ first, last, want string }{{"1,200", "0,5", "n[0.5]"}, {"07", "123", `n["123"]`}} {
+		text := "n;t\n" + strings.Repeat(c.first+";"+strings.Repeat("a", 1000)+"\n", rows) + c.last + ";a\n"
+		if columns, said := readCSVText(t, text, ""); formatColumns(columns, rows) != c.want+` t["a"]` {
+			t.Errorf("%+v: got %s (%s)", c, formatColumns(columns, rows), said)
 		}
 	}
 }

@@ -116,6 +116,7 @@ func (d *folder) openWithMetadata(ctx context.Context, tables []source.File) ([]
 func (d *folder) mergeColumnAttrs(c format.Column, file string) {
 	attrs := d.columnAttrs[c.Name]
 	attrs.Index = attrs.Index || c.Index
+	attrs.Spelling = max(attrs.Spelling, c.Spelling)
 	attrs.Fault = cmp.Or(attrs.Fault, c.Fault)
 	attrs.Note = cmp.Or(attrs.Note, c.Note)
 	needsKind := c.Kind == ipcfile.Value || c.Kind == ipcfile.Bool && len(c.Shape) > 0

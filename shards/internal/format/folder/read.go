@@ -64,7 +64,7 @@ func (d *folder) read(ctx context.Context, n int, sampleAt func(int) sample, wri
 		for i := range columns {
 			c := &columns[i]
 			attrs := d.columnAttrs[c.Name]
-			c.Index, c.Note = attrs.Index, cmp.Or(c.Note, attrs.Note)
+			c.Index, c.Spelling, c.Note = attrs.Index, attrs.Spelling, cmp.Or(c.Note, attrs.Note)
 			if attrs.Fault != "" {
 				*c = format.UnreadableColumn(c.Name, c.Rows, errors.New(attrs.Fault))
 			} else if attrs.Kind == ipcfile.Value && c.Kind != ipcfile.Bytes && c.Kind != "" {
