@@ -28,7 +28,7 @@ func TestHeaderlessNPYFilesAreReadAsRawTokens(t *testing.T) {
 		"header":          {files: one(saved), opts: typed, rows: 2},
 		"damaged magic":   {files: one("x" + saved[1:]), opts: typed, message: ".npy header is corrupt"},
 		"zeros":           {files: one(strings.Repeat("\x00", 100) + saved[100:]), opts: typed, message: ".npy header is corrupt"},
-		"header, renamed": {files: map[string]string{"0.bin": saved}, opts: typed, rows: 34, message: ".npy header, which will be misread as tokens"},
+		"header, renamed": {files: map[string]string{"0.bin": saved}, opts: typed, rows: 2},
 	})
 
 	table := mustOpen(t, writeFiles(t, t.TempDir(), dolma)+"/*.npy", shards.Options{Tokens: 2, TokenType: batch.Uint16, Cache: t.TempDir()})

@@ -35,7 +35,8 @@ func TestSignedURLs(t *testing.T) {
 	root := startSignedURLServer(t, map[string]string{
 		"a.csv": "x\n1\n", "b.csv": "x\n2\n", "1": `{"one":1}`, "2": `{"two":2}`, "3": `{"two":3}`, "t.bin": "\x01\x01\x02\x02",
 		// declares uint8 tokens
-		"m.bin": "\x01\x01\x02\x02", "m.idx": "MMIDIDX\x00\x00\x01\x00\x00\x00\x00\x00\x00\x00\x01" + strings.Repeat("\x00", 16),
+		"m.bin": "\x01\x01\x02\x02", "m.idx": "MMIDIDX\x00\x00\x01\x00\x00\x00\x00\x00\x00\x00\x01" +
+			"\x01\x00\x00\x00\x00\x00\x00\x00" + strings.Repeat("\x00", 8) + "\x04\x00\x00\x00" + strings.Repeat("\x00", 8), // one sequence of 4
 		"bad.jsonl": "{\"x\":1}\n{", "unknown": "\x00\x01",
 	})
 	opts := shards.Options{Cache: t.TempDir(), Tokens: 1, TokenType: batch.Uint16, Progress: func(p shards.Progress) {

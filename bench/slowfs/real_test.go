@@ -5,6 +5,7 @@ package main
 import (
 	"archive/tar"
 	"bytes"
+	"encoding/binary"
 	"errors"
 	"flag"
 	"fmt"
@@ -251,7 +252,8 @@ func TestReopenDetectsChangedFile(t *testing.T) {
 	j := dataset{pattern: "a.bin"}.newReadJob(t, v.dir)
 	for i, want := range []batch.Type{batch.Uint16, batch.Int32} {
 		index := append([]byte("MMIDIDX\x00\x00\x01"), make([]byte, 24)...)
-		index[17] = []byte{8, 4}[i]
+		index[17], index[18] = []byte{8, 4}[i], 1 // the type code, and one sequence that fills the file
+		index = append(binary.LittleEndian.AppendUint32(index, uint32(1<<20/want.Size())), make([]byte, 8)...)
 		writeFile(t, folder+"/a.idx", index)
 		must(t, os.Chtimes(folder+"/a.idx", time.Time{}, time.Unix(1e9+int64(i), 0)))
 		v.injectFailure(t, failure{Remount: true})

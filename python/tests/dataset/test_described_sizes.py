@@ -46,15 +46,10 @@ def write_npy_tokens(folder):
 
 
 @pytest.mark.parametrize(
-    ("make", "change", "kept"),
-    [
-        (write_megatron_tokens, -64, 128),
-        (write_megatron_tokens, 2, 160),
-        (write_datatrove_tokens, -64, 128),
-        (write_npy_tokens, 64, 160),
-    ],
+    ("make", "change"),
+    [(write_megatron_tokens, -64), (write_megatron_tokens, 2), (write_datatrove_tokens, -64), (write_npy_tokens, 64)],
 )
-def test_warns_if_token_file_size_disagrees_with_metadata(tmp_path, command, make, change, kept):
+def test_raises_if_token_file_size_disagrees_with_metadata(tmp_path, command, make, change):
     file, describer = make(tmp_path)
     flags = "--tokens=16", "--token-type=uint16"
     with warnings.catch_warnings():
@@ -62,27 +57,10 @@ def test_warns_if_token_file_size_disagrees_with_metadata(tmp_path, command, mak
         assert read_tokens(file, tokens=16, token_type="uint16") == list(range(160))
     assert run_verify(command, file, *flags)[0] == 0
     os.truncate(file, file.stat().st_size + change)
-    subprocess.run([command, "index", file, *flags, "--out", tmp_path / "all.index"], check=True, capture_output=True)
-    for path in file, file, tmp_path / "all.index":
-        with pytest.warns(UserWarning, match=f"{file.name}: it doesn't agree with .*{describer}"):
-            assert read_tokens(path, tokens=16, token_type="uint16") == list(range(kept))
-        status, output = run_verify(command, path, *flags)
-        assert status == 1 and file.name in output and describer in output
-
-
-@pytest.mark.parametrize("make", [write_megatron_tokens, write_datatrove_tokens])
-def test_truncated_index_warns_but_tokens_are_still_read(tmp_path, make):
-    file, index = make(tmp_path)
-    read_tokens(file, tokens=16, token_type="uint16")
-    os.truncate(tmp_path / index, (tmp_path / index).stat().st_size - 3)
-    with pytest.warns(UserWarning, match=f"{index}: the index file is truncated"):
-        assert read_tokens(file, tokens=16, token_type="uint16") == list(range(160))
-
-
-@pytest.mark.filterwarnings("ignore")
-def test_size_mismatch_warning_suggests_checking_token_type(tmp_path):
-    with pytest.warns(UserWarning, match="check token_type"):
-        read_tokens(write_datatrove_tokens(tmp_path)[0], tokens=16, token_type="uint32")
+    with pytest.raises(ValueError, match=f"{file.name}: the file .*{describer}"):
+        read_tokens(file, tokens=16, token_type="uint16")
+    status, output = run_verify(command, file, *flags)
+    assert status == 1 and file.name in output and describer in output
 
 
 def write_wids_dataset(folder, size_mismatch):
@@ -146,11 +124,3 @@ def test_token_files_shorter_than_one_row_are_skipped(tmp_path, command, sizes, 
         assert sorted(set(next(iter(loader))["tokens"].ravel().tolist())) == expected
     with pytest.raises(ValueError, match="reduce tokens"):
         read_tokens(folder, tokens=128, token_type="uint16")
-
-
-def test_warns_about_litgpt_header_in_token_file(tmp_path):
-    (tmp_path / "web.bin").write_bytes(
-        b"LITPKDS" + struct.pack("<QBQ", 1, 8, 20) + np.arange(20, dtype="uint16").tobytes()
-    )
-    with pytest.warns(UserWarning, match="24-byte LitGPT header"):
-        assert read_tokens(tmp_path, tokens=16, token_type="uint16")[12:] == list(range(20))

@@ -2,7 +2,6 @@ package array
 
 import (
 	"bytes"
-	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -16,20 +15,11 @@ import (
 
 var errNotNPY = errors.New("not a valid .npy file")
 
-// checkNoHeader checks head, the first bytes of a file that is about to be read as raw tokens. A file named *.npy is
-// rejected if it has an intact or corrupt .npy header, or if the user has not set Options.TokenType. Any other
-// recognized header only causes a warning.
-func (f *tokenFile) checkNoHeader(ctx context.Context, head []byte, hasTokenType bool) error {
-	hasNPYSuffix := NPY.HasSuffix(f.Name)
+// checkRawNPY checks head, the first bytes of a file that is about to be read as raw tokens. A file named *.npy is
+// rejected if it has a corrupt .npy header, or if the user has not set Options.TokenType.
+func (f *tokenFile) checkRawNPY(head []byte, hasTokenType bool) error {
 	switch {
-	case NPY.Sniff(head) && hasNPYSuffix:
-		return errors.New("the file has a .npy header, but other files in the dataset do not; open them separately")
-	case NPY.Sniff(head):
-		format.Warn(ctx, f.Name+" has a .npy header, which will be misread as tokens; change the file extension to .npy")
-	case bytes.HasPrefix(head, []byte("LITPKDS")):
-		format.Warn(ctx, f.Name+": the file starts with a 24-byte LitGPT header, which will be misread as tokens; "+
-			"remove the header with tail -c +25")
-	case !hasNPYSuffix:
+	case !NPY.HasSuffix(f.Name):
 	case !hasTokenType && len(head) > 0 && bytes.HasPrefix([]byte("\x93NUMPY"), head):
 		return format.ExplainEOF(io.EOF)
 	case hasNPYHeaderFragment(head):

@@ -4,7 +4,6 @@ import (
 	"context"
 	"encoding/binary"
 	"errors"
-	"fmt"
 	"io"
 	"io/fs"
 	"path"
@@ -18,8 +17,8 @@ import (
 // position of each document, in tokens, as uint64.
 func datatroveIndexName(name string) string { return format.TrimCompression(name) + ".index" }
 
-// checkSizeAgainstIndex warns if size, the file's actual size, differs from the size that its Megatron or datatrove
-// index implies.
+// checkSizeAgainstIndex returns an error if size, the file's actual size, differs from the size that its Megatron or
+// datatrove index implies.
 func (f *tokenFile) checkSizeAgainstIndex(ctx context.Context, size int64) error {
 	index, measure := f.index, f.sizeFromMegatronIndex
 	if index == nil {
@@ -49,8 +48,8 @@ func (f *tokenFile) checkSizeAgainstIndex(ctx context.Context, size int64) error
 	defer r.Close()
 	expected, err := measure(r, indexSize)
 	if errors.Is(err, io.ErrUnexpectedEOF) {
-		format.WarnMismatch(ctx, f.Name, index.Name, "the index file is truncated")
-		return nil
+		return f.Err(fault.Optionf("its index file %s is truncated; copy that file again, "+
+			"or remove it and set Options.TokenType to %v", index.Name, f.typ))
 	} else if err != nil {
 		return index.Err(err)
 	}
@@ -63,12 +62,31 @@ func (f *tokenFile) checkSizeAgainstIndex(ctx context.Context, size int64) error
 	}
 	isOffByFactorOfTwo := size > 0 && (size == 2*expected || expected == 2*size)
 	if f.index == nil && isOffByFactorOfTwo { // datatrove doesn't store the type
-		format.Warn(ctx, fmt.Sprintf("%s: the index file suggests that the token type is not %v; check Options.TokenType",
-			f.Name, f.typ))
+		return f.Err(fault.Optionf("the file has %d bytes, but %s implies %d bytes for tokens of type %v; "+
+			"correct Options.TokenType, or copy both files again if the type is right", size, index.Name, expected, f.typ))
 	}
-	format.CompareSize(ctx, f.Name, size, index.Name, expected)
+	return f.compareSize(size, index.Name, expected)
+}
+
+// compareSize returns an error if the file's size differs from expected. metadata names the header or index that
+// declares the expected size.
+func (f *tokenFile) compareSize(size int64, metadata string, expected int64) error {
+	if size < expected {
+		return f.Err(fault.Optionf("the file is truncated: it has only %d of %d bytes, according to %s; copy the data again", size, expected, metadata))
+	} else if size > expected {
+		return f.Err(fault.Optionf("the file has %d bytes, but %s declares %d; copy or write the data again", size, metadata, expected))
+	}
 	return nil
 }
+
+// compareWithHeader returns an error if size, the file's actual size, differs from the size that its header implies.
+func (f *tokenFile) compareWithHeader(size int64) error {
+	return f.compareSize(size, "its header", int64(f.dataOffset+f.numTokens*f.typ.Size()))
+}
+
+// fairseqHeaderSize is the size of the header of fairseq's index. It has Megatron's magic string and layout, but neither
+// a document count nor document boundaries.
+const fairseqHeaderSize = megatronHeaderSize - 8
 
 // sizeFromMegatronIndex returns the expected size of the token file, which is the end offset of the last sequence in
 // the index. See forEachDocumentLength for the index layout.
@@ -77,15 +95,20 @@ func (f *tokenFile) sizeFromMegatronIndex(index io.ReaderAt, indexSize int64) (i
 	if err != nil || counts.Sequences == 0 {
 		return 0, err
 	}
-	if max(counts.Sequences, counts.Documents, megatronHeaderSize+12*counts.Sequences+8*counts.Documents) > uint64(indexSize) {
+	sequences, begin := int64(counts.Sequences), int64(megatronHeaderSize)
+	switch {
+	case counts.Sequences > uint64(indexSize):
+		return 0, io.ErrUnexpectedEOF
+	case indexSize == fairseqHeaderSize+12*sequences:
+		begin = fairseqHeaderSize
+	case max(counts.Documents, megatronHeaderSize+12*counts.Sequences+8*counts.Documents) > uint64(indexSize):
 		return 0, io.ErrUnexpectedEOF
 	}
-	sequences := int64(counts.Sequences)
-	tokens, err := readValueAt[int32](index, megatronHeaderSize+4*sequences-4)
+	tokens, err := readValueAt[int32](index, begin+4*sequences-4)
 	if err != nil {
 		return 0, err
 	}
-	offset, err := readValueAt[int64](index, megatronHeaderSize+12*sequences-8)
+	offset, err := readValueAt[int64](index, begin+12*sequences-8)
 	return offset + int64(tokens)*int64(f.typ.Size()), err
 }
 
@@ -106,8 +129,8 @@ func readValueAt[T any](r io.ReaderAt, offset int64) (value T, err error) {
 	return value, err
 }
 
-// checkSizeAgainstHeader warns if the file's size differs from the size that its .npy header implies. Reading could
-// miss the mismatch, because it stops after the last complete row.
+// checkSizeAgainstHeader returns an error if the file's size differs from the size that its .npy header implies. Reading
+// could miss the mismatch, because it stops after the last complete row.
 func (f *tokenFile) checkSizeAgainstHeader(ctx context.Context) error {
 	expected := int64(f.dataOffset + f.numTokens*f.typ.Size())
 	if f.Size == expected || format.TrimCompression(f.Name) != f.Name {
@@ -117,6 +140,5 @@ func (f *tokenFile) checkSizeAgainstHeader(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	format.CompareSize(ctx, f.Name, size, "its header", expected)
-	return r.Close()
+	return errors.Join(f.compareWithHeader(size), r.Close())
 }

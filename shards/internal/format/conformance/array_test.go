@@ -66,7 +66,7 @@ func TestReadTokenFiles(t *testing.T) {
 		"like zlib":               {Files: train(40056, 3), Options: pairs, Want: "tokens=40056 3"},
 		"gzip without its ending": {Files: []string{"a.bin", parttest.Compress(gzip.NewWriter, parttest.LittleEndian[uint16](1, 2))}, Options: pairs, Want: "tokens=1 2"},
 		"a rest":                  {Files: train(1, 2, 3), Options: pairs, Want: "tokens=1 2", WantMessage: "dropping 1 of 3 tokens"},
-		"half a token":            {Files: []string{"a.bin", "\x01\x00\x02\x00\x03"}, Options: pairs, Want: "tokens=1 2", WantMessage: "middle of a token"},
+		"half a token":            {Files: []string{"a.bin", "\x01\x00\x02\x00\x03"}, Options: pairs, WantMessage: "middle of a token"},
 		"datatrove":               {Files: []string{"0.ds", parttest.LittleEndian[uint16](1, 2), "0.ds.index", parttest.LittleEndian[uint64](2)}, Options: pairs, Want: "tokens=1 2"},
 		"npy without a header":    {Files: []string{"0.npy", parttest.LittleEndian[uint16](1, 2)}, Options: pairs, Want: "tokens=1 2"},
 		"flat npy":                {Files: []string{"a.npy", parttest.NPY("'>u2'", "(3,)", "\x00\x01\x00\x09\xff\xff")}, Options: documents, Want: "tokens=1 9|65535"},
