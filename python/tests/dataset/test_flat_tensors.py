@@ -1,10 +1,7 @@
-"""Tests that a tensor column that is returned flattened causes a warning on how to restore its shape."""
+"""Tests that tensors that are stored as flat lists get their declared shape."""
 
 import itertools
-import re
 import subprocess
-import warnings
-from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
@@ -33,79 +30,65 @@ def save_table(folder: Path, table: Any, name: str = "a.parquet") -> Path:
     return folder / name
 
 
-def capture_shape_warnings(read: Callable[[], Any]) -> tuple[Any, list[str]]:
-    with warnings.catch_warnings(record=True) as caught:
-        warnings.simplefilter("always")
-        result = read()
-    return result, sorted({str(each.message) for each in caught if "shape" in str(each.message).split(": ", 1)[-1]})
-
-
 def first_batch(data: Any, **options: Any) -> dict[str, Any]:
     with Loader(data, 4, shuffle=False, as_="numpy", num_workers=0, **options) as loader:
         return dict(next(iter(loader)))
 
 
-def apply_suggested_reshape(warning: str, batch: Any) -> Any:
-    """Apply the reshape and permute calls that the warning suggests to the batch."""
-    calls = re.findall(r"(reshape|permute)\((.*?)\)", warning)
-    arguments = {call: [int(number) for number in numbers.split(",")] for call, numbers in calls}
-    return batch.reshape(arguments["reshape"]).transpose(arguments.get("permute", range(len(arguments["reshape"]))))
-
-
 @pytest.mark.parametrize("name", ["a.parquet", "a.arrow", "compressed.arrow"])
-@pytest.mark.parametrize("kind", [Dataset, Stream])
-@pytest.mark.parametrize("is_indexed", [False, True])
-def test_flattened_tensor_column_warns_whenever_it_is_read(tmp_path, command, name, kind, is_indexed):
+def test_tensors_have_their_shape_however_they_are_opened(tmp_path, command, name):
     path = save_table(tmp_path, pa.table({"x": make_tensor_column([2, 3, 4]), "y": range(4)}), name)
     subprocess.run([command, "verify", path], check=True, capture_output=True)
-    if is_indexed:
-        subprocess.run([command, "index", path, "--out", path := tmp_path / "a.index"], check=True, capture_output=True)
-    for _ in "cold", "warm":
-        assert not capture_shape_warnings(lambda: first_batch(kind(path, columns=["y"])))[1]
-        batch, (warning,) = capture_shape_warnings(lambda: first_batch(kind(path)))
-        assert 'column "x"' in warning and "(2, 3, 4)" in warning
-        assert sorted(batch["x"].tolist()) == FLAT.tolist()
+    subprocess.run([command, "index", path, "--out", tmp_path / "a.index"], check=True, capture_output=True)
+    subprocess.run([command, "convert", path, "--out", tmp_path / "out"], check=True, capture_output=True)
+    expected = FLAT.reshape(4, 2, 3, 4).tolist()
+    for source in path, tmp_path / "a.index", tmp_path / "out":
+        assert Dataset(source)[1]["x"].tolist() == expected[1]
+        for kind in Dataset, Stream:
+            assert sorted(first_batch(kind(source, columns=["y"]))["y"].tolist()) == [0, 1, 2, 3]
+            assert sorted(first_batch(kind(source))["x"].tolist()) == expected
 
 
 @pytest.mark.parametrize("name", ["a.parquet", "a.arrow"])
-@pytest.mark.parametrize("is_nested", [False, True])
-def test_flattened_tensor_warns_for_both_rows_and_batches(tmp_path, name, is_nested):
-    column = (
-        pa.StructArray.from_arrays([make_tensor_column([6, 4])], ["frames"])
-        if is_nested
-        else make_tensor_column([6, 4])
-    )
-    path = save_table(tmp_path, pa.table({"x": column}), name)
-    for read in lambda: Dataset(path)[0], lambda: first_batch(path), lambda: first_batch(path, transform=dict):
-        _, (warning,) = capture_shape_warnings(read)
-        assert ('"x.frames"' if is_nested else '"x"') in warning and "(6, 4)" in warning
+def test_tensors_in_structs_and_lists_have_their_shape(tmp_path, name):
+    column, expected = make_tensor_column([6, 4]), FLAT.reshape(4, 6, 4).tolist()
+    struct = pa.StructArray.from_arrays([column, pa.array(range(4))], ["frames", "n"])
+    path = save_table(tmp_path, pa.table({"x": struct, "all": pa.ListArray.from_arrays(range(5), column)}), name)
+    assert first_batch(path, columns=["x.frames"])["x.frames"].tolist() == expected
+    assert first_batch(path, columns=["x.n"])["x.n"].tolist() == [0, 1, 2, 3]
+    row = Dataset(path)[2]
+    assert np.asarray(row["x"]["frames"]).tolist() == expected[2]
+    assert np.asarray(row["all"]).tolist() == [expected[2]]
 
 
-@pytest.mark.parametrize("permutation", list(itertools.permutations(range(3))))
-def test_code_suggested_in_warning_restores_permuted_tensors(tmp_path, permutation):
-    column = make_tensor_column([2, 3, 4], list(permutation))
-    expected = np.stack([row.reshape(2, 3, 4).transpose(permutation) for row in FLAT])  # per the Arrow specification
-    if permutation not in [(1, 2, 0), (2, 0, 1)]:  # pyarrow 26 duplicates and drops values for these two
-        assert column.to_numpy_ndarray().tolist() == expected.tolist()
-    batch, (warning,) = capture_shape_warnings(lambda: first_batch(save_table(tmp_path, pa.table({"x": column}))))
-    assert str(expected.shape[1:]) in warning
-    assert apply_suggested_reshape(warning, batch["x"]).tolist() == expected.tolist()
+@pytest.mark.parametrize("name", ["a.parquet", "a.arrow"])
+def test_permuted_tensors_are_transposed(tmp_path, name):
+    orders = {str(order): order for order in itertools.permutations(range(3))}
+    table = pa.table({key: make_tensor_column([2, 3, 4], list(order)) for key, order in orders.items()})
+    batch = first_batch(save_table(tmp_path, table, name))
+    for key, order in orders.items():  # per the Arrow specification
+        assert batch[key].tolist() == [row.reshape(2, 3, 4).transpose(order).tolist() for row in FLAT]
+
+
+@pytest.mark.parametrize("permutation", [None, [1, 0]])
+def test_null_tensor_stays_null(tmp_path, permutation):
+    kind = pa.fixed_shape_tensor(pa.int8(), [2, 2], permutation=permutation)
+    column = pa.ExtensionArray.from_storage(kind, pa.array([None, [1, 2, 3, 4]], kind.storage_type))
+    data = Dataset(save_table(tmp_path, pa.table({"x": column}), "a.arrow"))
+    assert data[0]["x"] is None
+    assert data[1]["x"].tolist() == ([[1, 3], [2, 4]] if permutation else [[1, 2], [3, 4]])
 
 
 @pytest.mark.parametrize("name", ["a.parquet", "a.arrow"])
 @pytest.mark.parametrize(("extension", "lists"), [("arrow_tensor", pa.list_), ("arrow_tensor_v2", pa.large_list)])
-def test_code_suggested_in_warning_restores_ray_tensors(tmp_path, name, extension, lists):
+def test_ray_tensors_have_their_shape(tmp_path, name, extension, lists):
     metadata = {"ARROW:extension:name": f"ray.data.{extension}", "ARROW:extension:metadata": "[6, 4]"}
     schema = pa.schema([pa.field("x", lists(pa.uint8()), metadata=metadata)])
     path = save_table(tmp_path, pa.table({"x": FLAT.astype(int).tolist()}, schema), name)
-    batch, (warning,) = capture_shape_warnings(lambda: first_batch(path, pad={"x": 0}))
-    assert "add the column to pad" in warning
-    assert apply_suggested_reshape(warning, batch["x"]).tolist() == FLAT.reshape(4, 6, 4).tolist()
+    assert first_batch(path)["x"].tolist() == FLAT.reshape(4, 6, 4).tolist()
+    assert Dataset(path)[3]["x"].tolist() == FLAT[3].reshape(6, 4).tolist()
 
 
 @pytest.mark.parametrize("name", ["a.parquet", "a.arrow"])
-def test_one_dimensional_tensor_column_does_not_warn(tmp_path, name):
-    batch, messages = capture_shape_warnings(
-        lambda: first_batch(save_table(tmp_path, pa.table({"x": make_tensor_column([24])}), name))
-    )
-    assert batch["x"].shape == (4, 24) and not messages
+def test_one_dimensional_tensors_stay_flat(tmp_path, name):
+    assert first_batch(save_table(tmp_path, pa.table({"x": make_tensor_column([24])}), name))["x"].shape == (4, 24)

@@ -123,35 +123,16 @@ func (d *dataset) openGroup(ctx context.Context, i int) ([]format.Part, error) {
 	if err != nil {
 		return nil, err
 	}
-	openCtx, warnings := format.CollectWarnings(ctx)
-	if g.parts, err = d.format.Parts(openCtx, &format.Set{Files: files, Options: d.opts.Format, Mode: d.opts.mode, Shared: d.meta.Groups.Shared}); err != nil {
+	if g.parts, err = d.format.Parts(ctx, &format.Set{Files: files, Options: d.opts.Format, Mode: d.opts.mode, Shared: d.meta.Groups.Shared}); err != nil {
 		return nil, err
 	}
 	g.files = files
-	for _, message := range warnings() {
-		format.Warn(ctx, message)
-		if _, ok := format.ParseMismatch(message); ok && d.index != nil { // indexes from earlier releases lack this warning
-			d.warn([]string{message})
-			addReadWarning(g.parts, message)
-		}
-	}
 	if d.index != nil && !d.format.Folder { // a folder's files are read in full, which already verifies them
 		for k, p := range g.parts {
 			g.parts[k] = WithIndexCheck(p, files, d.format.HasManifest)
 		}
 	}
 	return g.parts, nil
-}
-
-// addReadWarning makes each part emit message as a warning when it is read. The warning is then stored with the
-// decoded chunk, and shown again in later runs.
-func addReadWarning(parts []format.Part, message string) {
-	for k, p := range parts {
-		parts[k].Read = func(ctx context.Context, write func([]format.Column) error) error {
-			format.Warn(ctx, message)
-			return p.Read(ctx, write)
-		}
-	}
 }
 
 // WithIndexCheck returns a copy of p whose Read function verifies files against their index after reading. If

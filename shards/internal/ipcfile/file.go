@@ -66,7 +66,7 @@ type File struct {
 	// unknownTypeErr is set if a column has an unknown Arrow type, which makes it impossible to locate later columns.
 	unknownTypeErr error
 
-	flatTensors []flatTensor // see ShapeWarning
+	tensors []tensorColumn // see HasTensors
 }
 
 // batchLocation locates a record batch in the file. Arrow's footer calls this a Block.

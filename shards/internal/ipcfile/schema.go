@@ -128,7 +128,7 @@ func (f *File) readSchema(t table) error {
 func (f *File) ReleaseSchema() {
 	f.fields, f.topFields, f.paths, f.indexColumns, f.meanings, f.batchMeanings = nil, nil, nil, nil, nil, nil
 	f.oneLength = nil
-	f.flatTensors = nil
+	f.tensors = nil
 	f.rawSchema = nil
 }
 
@@ -202,7 +202,6 @@ func (s *schemaParser) addField(t table, p partialColumn) error {
 		p.levels = append(slices.Clip(p.levels), next)
 		return s.addStruct(p, n, child, meaning.AsBytes)
 	case typeList, typeLargeList, typeFixedSizeList:
-		s.readFlatTensor(t, p)
 		if meaning.Varies {
 			s.oneLength = append(s.oneLength, p.name)
 		}
@@ -227,6 +226,7 @@ func (s *schemaParser) addField(t table, p partialColumn) error {
 			next.infersSize = len(p.shape) > 0
 		}
 		p.shape = append(slices.Clip(p.shape), dimension)
+		s.applyTensorShape(t, &p)
 		p.levels = append(slices.Clip(p.levels), next)
 		return s.addField(child(0), p)
 	}

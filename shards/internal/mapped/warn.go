@@ -1,16 +1,18 @@
 package mapped
 
 import (
+	"context"
 	"fmt"
 	"maps"
 	"slices"
 
 	"github.com/shardfeed/shardfeed/internal/rows/traits"
+	"github.com/shardfeed/shardfeed/shards/internal/format"
 	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
 )
 
-// collectWarnings returns warnings about options that are ignored or cannot be applied exactly, and about tensor
-// columns in file that are delivered as flat lists.
+// collectWarnings returns warnings about options that are ignored or cannot be applied exactly, and the correction
+// for the tensor columns in file.
 func (t *Table) collectWarnings(file *ipcfile.File) (warnings []string) {
 	for _, f := range t.fills {
 		warnings = append(warnings, f.Warning)
@@ -18,10 +20,11 @@ func (t *Table) collectWarnings(file *ipcfile.File) (warnings []string) {
 	for _, l := range t.lists {
 		warnings = append(warnings, l.Warning)
 	}
+	add := func(message string) { warnings = append(warnings, message) }
 	types := map[string]string{}
 	for _, c := range t.columns {
-		if warning := file.ShapeWarning(c.Field.Name); warning != "" {
-			warnings = append(warnings, file.Name+": "+warning)
+		if file.HasTensors(c.Field.Name) {
+			format.NoteCorrection(format.WithWarn(context.Background(), add), ipcfile.TensorCorrection)
 		}
 		types[c.Field.Name] = string(c.Kind)
 		if c.Kind == ipcfile.Number {

@@ -36,8 +36,6 @@ type flatColumn struct {
 
 	isCoded      bool  // see format.Set.IsCoded
 	numItemCodes int64 // if the rows are lists of text that are hashed, the number of codes; otherwise 0
-
-	shapeWarning string // the warning to issue if the rows are tensors whose shape is lost
 }
 
 // flatten returns the output columns for schema, expanding structs into one column per field unless n.Whole keeps
@@ -52,7 +50,6 @@ func (n *File) flatten(schema *arrow.Schema, hints *ipcfile.File) (columns []fla
 		}
 		c.Index = slices.Contains(index, schema.Field(top).Name)
 		c.OneLength = slices.Contains(hints.OneLength(), c.Name)
-		c.shapeWarning = hints.ShapeWarning(c.Name)
 		c.Unsure = c.Unsure || c.Unit != 0 && n.HasInt96
 		if name := n.unsupported[top]; name != "" {
 			c.Column = format.UnreadableColumn(c.Name, 0, n.Err(fault.Optionf("column %q: type %s is unsupported; "+
@@ -255,8 +252,6 @@ func readColumns(flats []flatColumn, arrays []arrow.Array, wanted format.Wanted,
 				columns[i] = skip(f.Name)
 			} else if columns[i], err = f.readBlock(arrays, &buffers[i]); err != nil {
 				return err
-			} else if columns[i].Note == "" { // a warning about altered values takes precedence
-				columns[i].Note = f.shapeWarning
 			}
 		}
 		return nil

@@ -84,7 +84,10 @@ func sizeOfSlice(d arrow.ArrayData) int {
 }
 
 // Flattener extracts individual columns from record batches that share a schema. It is safe for concurrent use.
-type Flattener struct{ columns []flatColumn }
+type Flattener struct {
+	columns []flatColumn
+	hints   *ipcfile.File
+}
 
 // NewFlattener returns a Flattener for record batches with the given schema.
 func NewFlattener(schema *arrow.Schema) (*Flattener, error) {
@@ -93,14 +96,16 @@ func NewFlattener(schema *arrow.Schema) (*Flattener, error) {
 		return nil, err
 	}
 	columns, err := newMemoryFile("", nil).flatten(schema, hints)
-	return &Flattener{columns}, err
+	return &Flattener{columns, hints}, err
 }
 
 // FixedColumns returns a map from column name to index, for the columns whose type is determined by the schema alone.
+// It omits tensors that must be reshaped.
 func (f *Flattener) FixedColumns() map[string]int {
 	indexes := map[string]int{}
 	for i, c := range f.columns {
-		if !c.hasUnknownShape() && !c.hasLargeIntegers {
+		isFixed := !c.hasUnknownShape() && !c.hasLargeIntegers
+		if isFixed && !f.hints.HasTensors(c.Name) {
 			indexes[c.Name] = i
 		}
 	}
@@ -120,7 +125,7 @@ func (f *Flattener) Read(record arrow.Record, indexes []int, use func(k int, c *
 				return err
 			}
 			sameType := c.Field.Equal(flat.Field) && c.Kind == flat.Kind && c.Unit == flat.Unit
-			hasMessage := c.Fault != "" || c.Note != "" || flat.shapeWarning != ""
+			hasMessage := c.Fault != "" || c.Note != ""
 			ok = sameType && !hasMessage && use(k, &c)
 			if !ok {
 				break

@@ -41,6 +41,7 @@ func (n *File) Parts(ctx context.Context, schema *arrow.Schema, hints *ipcfile.F
 	if schema.NumFields() == 0 && !slices.ContainsFunc(n.Rows, func(rows int) bool { return rows != 0 }) {
 		return nil, nil // pandas writes such a file for an empty DataFrame
 	}
+	schema = n.reshapeTensors(ctx, schema, hints)
 	if n.columns, err = n.flatten(schema, hints); err != nil {
 		return nil, n.Err(err)
 	}

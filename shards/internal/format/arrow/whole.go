@@ -112,6 +112,8 @@ func KeepWhole(file *ipcfile.File, w ipcfile.Whole, isShardFile, imageNames bool
 			}
 			if e, err := newWholeEncoder(file, field, field, imageNames); err != nil {
 				return err
+			} else if e != nil && file.HasTensors(field.Name) {
+				return fmt.Errorf("%w: the tensors in column %q must be decoded to get their declared shape", ipcfile.ErrEncoding, field.Name)
 			} else if e != nil {
 				trees[i] = ipcfile.Tree{Name: field.Name, Read: e.recordOpener(field.Type)}
 			}
