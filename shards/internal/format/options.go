@@ -57,6 +57,9 @@ type Options struct {
 	Classes []string `json:"classes,omitempty"`
 	// Members selects the files to read in zip archives. If it is nil, all of their media files are read.
 	Members []MemberRange `json:"members,omitempty"`
+	// ArraySplits selects the arrays to read in .npz files, such as x_train and y_train for "train". If it is nil, all
+	// arrays are read.
+	ArraySplits []string `json:"array_splits,omitempty"`
 	// EveryIndex also reads the MDS indexes that were merged into a parent directory's index.
 	EveryIndex bool `json:"every_index,omitempty"`
 	// FileNames adds the FileName column to folder datasets.

@@ -105,5 +105,8 @@ func openNPZ(ctx context.Context, in *format.File, set *format.Set) ([]format.Pa
 	if len(columns) == 0 {
 		return nil, in.Err(errors.New("the archive contains no arrays"))
 	}
+	if set.ArraySplits != nil {
+		return splitParts(ctx, in, &format.Set{Options: set.Options}, columns)
+	}
 	return npyParts(ctx, &format.Set{Options: set.Options}, columns)
 }
