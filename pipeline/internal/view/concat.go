@@ -63,7 +63,7 @@ func join(children []*Set) (*Set, error) {
 			s.properties = append(s.properties, fmt.Sprintf("source %d: %s", i, property))
 		}
 	}
-	return s, nil
+	return s, s.alignMatrices()
 }
 
 // concatOrder is the sampling order for a concatenation of datasets, some of which are weighted or mixed and so draw

@@ -32,7 +32,7 @@ func openFileSet(path string, opts shards.Options, mode ReadMode) (*Set, error) 
 		opts.Lists = append(opts.Lists, "*") // all columns that were written as variable-length lists
 	}
 	t := newFileTable(path, opts, mode)
-	files, err := t.openFiles()
+	files, err := t.openFiles(t.opts)
 	if err != nil {
 		return nil, err
 	}
@@ -76,10 +76,9 @@ func newFileTable(path string, opts shards.Options, mode ReadMode) *sourceTable 
 	}
 }
 
-// openFiles opens the table's files for the first time. If the rows will be copied into other batches, padding and
+// openFiles opens the table's files with all their columns. If the rows will be copied into other batches, padding and
 // custom allocation are turned off, because they apply only to the final batches.
-func (t *sourceTable) openFiles() (Table, error) {
-	opts := t.opts
+func (t *sourceTable) openFiles(opts shards.Options) (Table, error) {
 	if t.readMode != Direct { // the Reader pads and allocates the batches
 		opts.Pad, opts.Alloc = nil, nil
 	}

@@ -38,6 +38,9 @@ func (s *Set) Fingerprint() fingerprint.Dataset {
 func (s *Set) Corrections() (all []string) {
 	for _, t := range s.tables() {
 		all = append(all, t.fileTraits().Corrections...)
+		if t.hasReorderedMatrix {
+			all = append(all, "the columns of a matrix now have the order of the first source")
+		}
 	}
 	slices.Sort(all)
 	return slices.Compact(all)

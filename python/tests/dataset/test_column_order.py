@@ -3,7 +3,6 @@
 import io
 import json
 import random
-import re
 import subprocess
 import tarfile
 import warnings
@@ -33,10 +32,6 @@ def first_batch_and_warnings(make, size=2, **options):
     return batch, sorted({str(each.message) for each in caught if "matri" in str(each.message)})
 
 
-def parse_old_column_order(warning):
-    return json.loads(re.search(r"trained with the order (\[.*?\])", warning)[1])
-
-
 @pytest.mark.parametrize("kind", [Dataset, Stream])
 @pytest.mark.parametrize("is_indexed", [False, True])
 def test_null_in_first_row_does_not_reorder_features(tmp_path, command, kind, is_indexed):
@@ -46,20 +41,8 @@ def test_null_in_first_row_does_not_reorder_features(tmp_path, command, kind, is
             [command, "index", path, "--out", path := tmp_path / "rows.index"], check=True, capture_output=True
         )
     for _ in "cold", "warm":
-        batch, (warning,) = first_batch_and_warnings(lambda: kind(path, **MATRIX))
-        assert [30, 2, 80] in batch["x"]
-    batch, messages = first_batch_and_warnings(
-        lambda: kind(path, **{**MATRIX, "matrices": {"x": parse_old_column_order(warning)}})
-    )
-    assert [2, 80, 30] in batch["x"] and not messages
-
-
-def test_column_order_warning_lists_all_400_columns(tmp_path):
-    row = {"y": 1, **{f"feature number {k}": k for k in range(400)}}
-    _, (warning,) = first_batch_and_warnings(
-        lambda: write_jsonl(tmp_path / "rows.jsonl", [{**row, "feature number 0": None}, row]), **MATRIX
-    )
-    assert parse_old_column_order(warning) == [*list(row)[2:], "feature number 0"]
+        batch, messages = first_batch_and_warnings(lambda: kind(path, **MATRIX))
+        assert [30, 2, 80] in batch["x"] and not messages
 
 
 def test_no_warning_if_matrix_column_order_is_unchanged(tmp_path):
@@ -129,33 +112,52 @@ def test_image_folder_metadata_keeps_key_order(tmp_path):
 
 
 @pytest.mark.parametrize("join", [concat, lambda sets: mix(sets, [1, 1])])
-def test_warns_if_sources_have_different_column_orders(tmp_path, join):
+def test_sources_use_column_order_of_first_source(tmp_path, join):
     first = write_jsonl(tmp_path / "a.jsonl", [ROW])
     second = write_jsonl(tmp_path / "b.jsonl", [dict(sorted(ROW.items()))])
-    _, (warning,) = first_batch_and_warnings(lambda: join([first, second]), **MATRIX)
-    assert '["age", "rooms", "area"] in source 0' in warning and '["age", "area", "rooms"] in source 1' in warning
-    assert not first_batch_and_warnings(lambda: join([first, first]), **MATRIX)[1]
+    batch, messages = first_batch_and_warnings(lambda: join([first, second]), **MATRIX)
+    assert batch["x"] == [[30, 2, 80]] * 2 and not messages
+    both = join([Dataset(first, **MATRIX), Dataset(second, **MATRIX)])
+    assert first_batch_and_warnings(lambda: both)[0]["x"] == [[30, 2, 80]] * 2
 
 
-def test_warns_if_splits_have_different_column_orders(tmp_path):
+def test_concatenated_rows_use_column_order_of_first_source(tmp_path):
+    first = write_jsonl(tmp_path / "a.jsonl", [ROW])
+    second = write_jsonl(tmp_path / "b.jsonl", [dict(sorted(ROW.items()))])
+    both = concat([Dataset(first, **MATRIX), Dataset(second, **MATRIX)])
+    assert both[1]["x"].tolist() == [30, 2, 80]
+
+
+def test_mixed_streams_use_column_order_of_first_source(tmp_path):
+    first = write_jsonl(tmp_path / "a.jsonl", [ROW])
+    second = write_jsonl(tmp_path / "b.jsonl", [dict(sorted(ROW.items()))])
+    batch, _ = first_batch_and_warnings(lambda: mix([Stream(first, **MATRIX), Stream(second, **MATRIX)], [1, 1]), 8)
+    assert batch["x"] == [[30, 2, 80]] * 8
+
+
+def test_sources_with_different_matrix_columns_are_refused(tmp_path):
+    first = write_jsonl(tmp_path / "a.jsonl", [{"y": 1, "age": 30, "rooms": 2}])
+    second = write_jsonl(tmp_path / "b.jsonl", [{"y": 1, "rooms": 2, "years": 30}])
+    with pytest.raises(ValueError, match="features do not line up"):
+        first_batch_and_warnings(lambda: concat([Dataset(first, **MATRIX), Dataset(second, **MATRIX)]))
+    sources = [Dataset(first, matrices={"x": ["age", "rooms"]}), Dataset(second, matrices={"x": ["years", "rooms"]})]
+    assert first_batch_and_warnings(lambda: concat(sources))[0]["x"] == [[30, 2]] * 2
+
+
+def test_held_out_split_uses_column_order_of_training_split(tmp_path):
     write_jsonl(tmp_path / "train.jsonl", [ROW])
-    write_jsonl(tmp_path / "validation.jsonl", [ROW])
     write_jsonl(tmp_path / "test.jsonl", [{"rooms": 2, "area": 80, "y": 1}, ROW])  # Spark omits null fields
-    _, (warning,) = first_batch_and_warnings(lambda: tmp_path, split="test", **MATRIX)
-    assert "training split" in warning and parse_old_column_order(warning) == ["age", "rooms", "area"]
-    assert not first_batch_and_warnings(lambda: tmp_path, split="validation", **MATRIX)[1]
+    batch, messages = first_batch_and_warnings(lambda: tmp_path, split="test", **MATRIX)
+    assert batch["x"] == [[0, 2, 80], [30, 2, 80]] and not messages
 
 
 @pytest.mark.parametrize("kind", [Dataset, Stream])
-def test_warns_if_splits_have_different_columns(tmp_path, kind):
+def test_splits_with_different_matrix_columns_are_refused(tmp_path, kind):
     (tmp_path / "train.csv").write_text("y,city_bern,city_oslo,city_rome\n1,0,1,0\n")
     (tmp_path / "test.csv").write_text("y,city_oslo,city_rome,city_wien\n1,1,0,0\n")
     for make in [lambda: kind(tmp_path / "test.csv", **MATRIX), lambda: kind(tmp_path, split="test", **MATRIX)] * 2:
-        batch, (warning,) = first_batch_and_warnings(make)
-        assert batch["x"][0] == [1, 0, 0]
-        assert (
-            'has the columns ["city_wien"]' in warning and 'is missing the training columns ["city_bern"],' in warning
-        )
+        with pytest.raises(ValueError, match='has the columns ."city_wien".*missing the training columns ."city_bern"'):
+            first_batch_and_warnings(make)
     assert not first_batch_and_warnings(lambda: kind(tmp_path / "train.csv", **MATRIX))[1]
     assert not first_batch_and_warnings(
         lambda: kind(tmp_path / "test.csv", matrices={"x": ["city_oslo", "city_wien"]})
@@ -164,7 +166,8 @@ def test_warns_if_splits_have_different_columns(tmp_path, kind):
 
 def test_warns_if_column_first_appears_late_in_training_split(tmp_path):
     write_jsonl(tmp_path / "train.jsonl", [{"rooms": 3, "area": 70, "y": 0}] * 60_000 + [ROW])
-    _, (warning,) = first_batch_and_warnings(lambda: write_jsonl(tmp_path / "test.jsonl", [ROW]), **MATRIX)
+    batch, (warning,) = first_batch_and_warnings(lambda: write_jsonl(tmp_path / "test.jsonl", [ROW]), **MATRIX)
+    assert batch["x"] == [[2, 80, 30]]
     assert '["age"], which are not in the first rows of the training split, so' in warning
 
 
