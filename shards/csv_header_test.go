@@ -3,7 +3,6 @@ package shards_test
 import (
 	"fmt"
 	"path/filepath"
-	"slices"
 	"strings"
 	"testing"
 
@@ -26,7 +25,7 @@ func generateLines(pattern string) (text string) {
 	return text
 }
 
-func TestMissingCSVHeaderCausesWarning(t *testing.T) {
+func TestMissingCSVHeaderLosesNoRow(t *testing.T) {
 	const names = "{Ana/Ben/Cem/Dov/Eli/Fay/Gus}{berg/dal/ez/ford/gaard}"
 	for _, c := range subsampleUnlessLong(t, []struct{ header, row string }{
 		{"path|text", "wavs/clip-0#.wav|The bell rang # times, and stopped."},
@@ -54,30 +53,31 @@ func TestMissingCSVHeaderCausesWarning(t *testing.T) {
 	}) {
 		t.Run(c.header, func(t *testing.T) {
 			dir := writeFiles(t, t.TempDir(), map[string]string{"with.csv": c.header + "\n" + generateLines(c.row), "without.csv": generateLines(c.row)})
-			for name, want := range map[string]int{"with.csv": 0, "without.csv": 1} {
-				rows, warnings, err := readAllWithWarnings(t, filepath.Join(dir, name), shards.Options{})
-				warnings = slices.DeleteFunc(warnings, func(s string) bool { return !strings.Contains(s, "looks like a row of data") })
-				if err != nil || rows != 30-want || len(warnings) != want {
-					t.Errorf("%s: got %d rows, warnings %q, error %v; want %d rows and %d warnings", name, rows, warnings, err, 30-want, want)
-				}
+			if rows, _, err := readAllWithWarnings(t, filepath.Join(dir, "with.csv"), shards.Options{}); rows != 30 || err != nil {
+				t.Errorf("with a header: got %d rows and the error %v, want 30 rows", rows, err)
+			}
+			without := filepath.Join(dir, "without.csv")
+			rows, _, err := readAllWithWarnings(t, without, shards.Options{})
+			if err != nil && strings.Contains(err.Error(), "set header=none") {
+				rows, _, err = readAllWithWarnings(t, without, shards.Options{CSV: map[string]string{"header": "none"}})
+			}
+			if rows != 30 || err != nil {
+				t.Errorf("without a header: got %d rows and the error %v, want 30 rows", rows, err)
 			}
 		})
 	}
 	list := filepath.Join(writeFiles(t, t.TempDir(), map[string]string{"list.txt": generateLines("wavs/#.wav|It rang # times.")}), "list.txt")
-	checkWarning(t, list, shards.Options{}, 29, "line 1: the first row is read as the header, but looks like a row of data; set header=none")
+	checkFirstRows(t, list, shards.Options{}, "", "line 1: the first row looks like a row of data")
 	checkWarning(t, list, shards.Options{CSV: map[string]string{"header": "none"}}, 30, "")
 	checkWarning(t, list, shards.Options{CSV: map[string]string{"header": "0"}}, 29, "")
 }
 
-// WriteIndex warns if a CSV file seems to have no header row, because the header option must be set when the index is
-// created.
-func TestIndexingWarnsOfMissingHeader(t *testing.T) {
+func TestIndexingRefusesAmbiguousHeader(t *testing.T) {
 	dir := writeFiles(t, t.TempDir(), map[string]string{"list.csv": generateLines("wavs/#.wav|It rang # times.")})
-	var warnings []string
-	opts := shards.Options{Cache: t.TempDir(), Warn: func(message string) { warnings = append(warnings, message) }}
-	_, err := shards.WriteIndex(dir, filepath.Join(t.TempDir(), "list.index"), shards.IndexOptions{Options: opts})
-	if err != nil || len(warnings) != 1 || !strings.Contains(warnings[0], "looks like a row of data") {
-		t.Errorf("got warnings %q, error %v; want one warning about a missing header", warnings, err)
+	opts := shards.IndexOptions{Options: shards.Options{Cache: t.TempDir()}}
+	_, err := shards.WriteIndex(dir, filepath.Join(t.TempDir(), "list.index"), opts)
+	if err == nil || !strings.Contains(err.Error(), "looks like a row of data") {
+		t.Errorf("got the error %v, want one about a missing header", err)
 	}
 }
 

@@ -13,7 +13,7 @@ func TestCSVHeadersAndQuotes(t *testing.T) {
 		{"k,n\n\na,1\n2b,2\n", "k=string|a|2b n=[1 2]", ""},
 		{"name,,\nann,x,y\nbob,x,w\n", "name=string|ann|bob f1=string|x|x f2=string|y|w", ""},
 		{"word\ttag\n\"\tO\n\nno\tB\n\"\tO\n", `word=string|"|no|" tag=string|O|B|O`, "quotes are read as text"},
-		{"1,2\n4,5\n", "1=[4] 2=[5]", "looks like a row of data"},
+		{"1,2\n4,5\n", "", "looks like a row of data"},
 		{"0,1\n4,5\n", "0=[4] 1=[5]", ""},
 		{"a,b\nx,y,\nz,w,\n", "", "the row ends with a separator"},
 	} {

@@ -42,10 +42,9 @@ func checkEveryReaderWarns(t *testing.T, path string, opts shards.Options, want 
 	check("Verify", takeWarnings(), err)
 }
 
-func TestUndetectedSeparatorWarnsInEveryReader(t *testing.T) {
+func TestUndetectedSeparatorMustBeSet(t *testing.T) {
 	dir := writeTextFiles(t, ".csv", "id\x01text\n1\x01first\n2\x01last\n")
-	checkEveryReaderWarns(t, dir, shards.Options{}, `set sep="\x01"`)
-	checkWarning(t, dir, shards.Options{}, 2, `set sep="\x01"`)
+	checkFirstRows(t, dir, shards.Options{}, "", `set sep="\x01"`)
 	advised := shards.Options{CSV: map[string]string{"sep": "\x01"}}
 	checkEveryReaderWarns(t, dir, advised, "")
 	checkFirstRows(t, dir, advised, "id=[1 2] text=string|first|last", "")

@@ -111,10 +111,10 @@ def test_late_quote_decides_the_style(tmp_path: Path, command: str, name: str, k
     assert read_rows(kind, tmp_path / name, len(rows), command) == rows
 
 
-@pytest.mark.parametrize("name", ["renamed.csv", spark_name(0)])
-def test_stream_warns_about_backslashes_before_a_late_quote(tmp_path: Path, command: str, name: str) -> None:
+def test_stream_stops_for_backslashes_before_a_late_quote(tmp_path: Path, command: str) -> None:
+    name = "renamed.csv"
     rows = table_with_late_quote("C:\\a, b")
     write_like_spark(rows, tmp_path / name)
-    with pytest.warns(UserWarning, match="escapechar"):
+    with pytest.raises(ValueError, match="escapechar"):
         read_rows("stream", tmp_path / name, len(rows), command)
     assert read_rows("stream", tmp_path / name, len(rows), command, csv=ESCAPECHAR) == rows

@@ -1,4 +1,4 @@
-"""Tests of the warnings about text that may not be a table, and of the advice that they give."""
+"""Tests of the errors about text that may not be a table, and of the advice that they give."""
 
 import json
 
@@ -34,8 +34,6 @@ def as_text(lines):
 @pytest.mark.parametrize(
     ("name", "pattern", "reason"),
     [
-        ("a.txt", "It rang # times.<|endoftext|>", "endoftext"),
-        ("a.txt", "question #<|speaker#|>answer #", "speaker0"),
         ("a.txt", "return x#;", 'one field is ""'),
         ("a.txt", "question #|SEP|answer #", 'one field is "SEP"'),
         ("a.text", "left #,right #", "indicates plain text"),
@@ -46,7 +44,7 @@ def as_text(lines):
 def test_text_that_is_read_as_a_table(tmp_path, read, name, pattern, reason):
     lines = [pattern.replace("#", str(i)) for i in range(50)]
     path = write_lines(tmp_path / name, lines)
-    with pytest.warns(UserWarning, match=f'table with the separator.*{reason}.*format.* "text"'):
+    with pytest.raises(ValueError, match=f'of a table.*{reason}.*format.* "text"'):
         read(path, 50, csv=NO_HEADER)
     with does_not_warn():
         assert read(path, 50, format="text") == as_text(lines)
@@ -55,7 +53,7 @@ def test_text_that_is_read_as_a_table(tmp_path, read, name, pattern, reason):
 def test_json_that_is_read_as_a_table(tmp_path, read):
     path = tmp_path / "a.json"
     path.write_text("[" + ",\n".join(f"[{i},7]" for i in range(1000)) + "]")
-    with pytest.raises(ValueError, match='not a table.*"json"'):
+    with pytest.raises(ValueError, match='indicates JSON.*"json"'):
         read(path, 1000, csv=NO_HEADER)
     with does_not_warn():
         assert read(path, 1000, format="json") == [{"0": i, "1": 7} for i in range(1000)]
@@ -65,16 +63,16 @@ def test_json_that_is_read_as_a_table(tmp_path, read):
 def test_blank_lines_between_sentences(tmp_path, read, options):
     lines = ["Oslo\tLOC", "is\tO", "cold\tO", ""] * 20
     path = write_lines(tmp_path / "a.txt", lines)
-    with warns_once("line 4: blank lines", '"text"'):
-        rows = read(path, 60, csv=options)
-    assert len(rows) == 60
+    with pytest.raises(ValueError, match='blank lines.*"text"'):
+        read(path, 60, csv=options)
+    rows = [dict(zip(("f0", "f1"), line.split("\t"), strict=True)) for line in lines if line]
     with does_not_warn():
         assert read(path, 80, format="text") == as_text(lines)
         assert read(path, 60, csv={**NO_HEADER, "skip_blank_lines": True}) == rows
 
 
 def test_csv_option_for_a_table_that_is_read_as_text(tmp_path, read):
-    rows = [{"id": i, "review": " " * (i == 5) + "quite good"} for i in range(20)]
+    rows = [{"id": f"r{i}", "review": " " * (i == 5) + "quite good"} for i in range(20)]
     path = write_lines(tmp_path / "a.txt", ["id\treview", *(f"{row['id']}\t{row['review']}" for row in rows)])
     with warns_once("ignoring the csv option", '"csv"'):
         read(path, 21, csv={"sep": "\t"})

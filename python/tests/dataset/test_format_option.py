@@ -15,7 +15,7 @@ from warned import does_not_warn, warns_once
 
 from shardfeed import Dataset, Loader, Stream, mix, write
 
-# The contents and the rows of a file, by format. Detection takes the text for a table, and the table for text.
+# The contents and the rows of a file, by format. Detection takes the text for a table.
 SAMPLES = {
     "text": ("a\tX\nb\tY\n\nc\tX\n", [{"text": line} for line in ("a\tX", "b\tY", "", "c\tX")]),
     "csv": ("id\tword\n1\t a\n2\tb\n", [{"id": 1, "word": " a"}, {"id": 2, "word": "b"}]),
@@ -128,8 +128,8 @@ def test_rejects_text_that_is_not_json(tmp_path):
 
 def test_ragged_table_below_a_title_is_not_silently_read_as_lines(tmp_path):
     (tmp_path / "a.txt").write_text("title\na\tb\tc\n3\t4\t5\n1\tx\nend\n")
-    with warns_once("read as one column", "skiprows"):
-        assert len(Dataset(tmp_path, format="csv")) == 4
+    with pytest.raises(ValueError, match="other lines contain tabs; set skiprows"):
+        len(Dataset(tmp_path, format="csv"))
     with does_not_warn():
         assert Dataset(tmp_path, format="csv", csv={"sep": ","})[0] == {"title": "a\tb\tc"}
         table = Dataset(tmp_path, format="csv", csv={"skiprows": 1, "skipfooter": 2})
@@ -190,11 +190,11 @@ def test_mixture_source_can_grow_between_epochs(tmp_path):
         assert sum(len(batch["text"]) for batch in loader) == 20
 
 
-def test_warns_if_quotes_join_space_separated_lines(tmp_path):
+def test_refuses_quotes_that_join_space_separated_lines(tmp_path):
     (tmp_path / "a.conll").write_text('said O\n" O\nhi O\n" O\n')
     options = {"sep": " ", "header": None}
-    with warns_once("read as one row; set quoting=none"):
-        assert len(Dataset(tmp_path / "a.conll", format="csv", csv=options)) == 2
+    with pytest.raises(ValueError, match="stray one; set quoting=none"):
+        len(Dataset(tmp_path / "a.conll", format="csv", csv=options))
     with does_not_warn():
         rows = loaded_rows(tmp_path / "a.conll", format="csv", csv={**options, "quoting": "none"})
     assert [row["f0"] for row in rows] == ["said", '"', "hi", '"']

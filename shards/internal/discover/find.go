@@ -282,9 +282,6 @@ func (s *search) findInConfig(ctx context.Context, c config, seen map[string]boo
 	if !f.Folder {
 		s.doubtCompanions(d.Files, c.files)
 	}
-	if f.Folder {
-		warnRawTextFile(ctx, d.Files[0])
-	}
 	return &d, nil
 }
 

@@ -11,6 +11,8 @@ import (
 
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 	"github.com/shardfeed/shardfeed/shards/internal/format/all"
+	"github.com/shardfeed/shardfeed/shards/internal/format/csv"
+	"github.com/shardfeed/shardfeed/shards/internal/format/text"
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
@@ -26,16 +28,19 @@ func DetectFormat(ctx context.Context, path string, files []source.File, opts fo
 		if cause := all.FindTruncated(ctx, files); cause != nil {
 			return nil, nil, format.Mark(fmt.Errorf("shards: %w", cause), all.ErrUnknown)
 		}
-		const text = "shards: %s: the file format is unknown; " +
+		const message = "shards: %s: the file format is unknown; " +
 			"supported formats are %s (JSON must contain objects or a list of objects, " +
 			"and only gzip and zstd compression is supported)"
-		err := fmt.Errorf(text, path, strings.Join(all.Names(), ", "))
+		err := fmt.Errorf(message, path, strings.Join(all.Names(), ", "))
 		if len(files) > 0 && looksLikeText(ctx, files[max(0, slices.IndexFunc(files, isData))]) {
 			err = fmt.Errorf("%w; %s", err, textAdvice)
 		}
 		return nil, nil, format.Mark(err, all.ErrUnknown)
 	} else if err != nil {
 		return nil, nil, fmt.Errorf("shards: %w", err)
+	}
+	if opts.Format == "" && len(read) > 0 {
+		f = recognizeText(ctx, f, read)
 	}
 	return f, read, nil
 }
@@ -54,15 +59,30 @@ func (s *search) detectFormat(ctx context.Context, selected []source.File) (*for
 	return nil, nil, err
 }
 
-const textAdvice = `to read plain text with one row per line, set Options.Format to "text" and specify the files by name or pattern, ` +
+const textAdvice = `to read a table, set Options.Format to "csv"; ` +
+	`to read plain text with one row per line, set Options.Format to "text" and specify the files by name or pattern, ` +
 	"or rename the file so that it ends in .txt, .txt.gz or .txt.zst"
 
-// warnRawTextFile warns if f is a text file with the extension .raw, such as WikiText's wiki.train.raw. Files with
-// that extension are read as headerless audio.
-func warnRawTextFile(ctx context.Context, f source.File) {
-	if format.Ext(f.Name) == ".raw" && looksLikeText(ctx, f) {
-		format.Warn(ctx, fmt.Sprintf("%s: the file looks like text, but is read as audio because of its extension; %s", f.Name, textAdvice))
+// recognizeText returns the text format if files, which were detected as format f, are text files with the extension of
+// headerless audio, such as WikiText's wiki.train.raw. Otherwise it returns f.
+func recognizeText(ctx context.Context, f *format.Format, files []source.File) *format.Format {
+	isRaw := f.Folder && !slices.ContainsFunc(files, func(file source.File) bool { return format.Ext(file.Name) != ".raw" })
+	if !isRaw && f != text.Format {
+		return f
 	}
+	head, err := format.Head(ctx, files[0])
+	if err != nil { // runSearch reports a storage failure
+		return f
+	}
+	hasWords := bytes.ContainsAny(head, " \n") && !bytes.ContainsRune(head, 0x7f) // silence in 8-bit audio may be printable
+	if isRaw && hasWords && !files[0].IsMember() && looksLikeText(ctx, files[0]) {
+		format.NoteCorrection(ctx, "a text file with the extension .raw is no longer read as audio")
+		return text.Format
+	}
+	if !isRaw && csv.WasMistakenForTable(head) {
+		format.NoteCorrection(ctx, "text with special tokens is no longer read as a table")
+	}
+	return f
 }
 
 // looksLikeText reports whether a file begins with printable UTF-8.

@@ -95,14 +95,28 @@ func looksLikeTable(head []byte) bool {
 	if isWholeFile { // the last line may lack a newline
 		head = ensureNewline(head)
 	}
-	if separator, all := guessSeparator(newHead(head)); all {
-		return !bytes.Contains(head, []byte{separator, ' '}) // a space after the separator suggests prose
+	h := newHead(head)
+	if separator, all := guessSeparator(h); all {
+		return !h.splitsSpecialToken(separator) && !h.looksLikeProse(separator)
 	}
 	if !bytes.Contains(head, newline) { // possibly a matrix whose first line is longer than head
 		head = ensureNewline(head[:bytes.LastIndexByte(head, ' ')+1])
 	}
 	columns, _ := findMatrix(newHead(head))
 	return columns > 0
+}
+
+// looksLikeProse reports whether separator is punctuation. A space after it suggests that, except in a quoted field or
+// in a table with a numeric column.
+func (h fileHead) looksLikeProse(separator byte) bool {
+	rows := h.rows(dialect{separator: separator})
+	completeLines := h.text[:bytes.LastIndexByte(h.text, '\n')+1]
+	if !bytes.Contains(quotedText().ReplaceAllLiteral(completeLines, []byte("text")), []byte(separatorText(separator)+" ")) {
+		return false
+	}
+	first := rows[len(rows)-1].fields[0]
+	opensBracket := bytes.ContainsAny(first, "([{") && !bytes.ContainsAny(first, ")]}") // as in a list or a function call
+	return opensBracket || !rows.hasNumericColumn()
 }
 
 // dataset holds the settings and state shared by all CSV files of a dataset.
@@ -114,6 +128,7 @@ type dataset struct {
 	hashes format.Hashes
 
 	hasExplicitFormat bool // whether Options.Format is set
+	isOldIndex        bool // see format.Choice
 
 	isOldIndex   bool   // see format.Choice.IsOldIndex
 	decimalMarks traits // the decimal marks that the sampled files show
@@ -150,7 +165,7 @@ func open(ctx context.Context, set *format.Set) ([]format.Part, error) {
 		return nil, err
 	}
 	s := &dataset{opts: opts, mode: set.Mode, wanted: set.Wanted, types: map[string]columnType{}, reported: map[string][]string{}}
-	s.hasExplicitFormat = set.Format != ""
+	s.hasExplicitFormat, s.isOldIndex = set.Format != "", set.Choice.IsOldIndex
 	for column, name := range set.Types {
 		t := fieldType(slices.Index(fieldTypeNames, name))
 		if t < 0 {
@@ -193,7 +208,7 @@ func (s *dataset) compareFiles(ctx context.Context, set *format.Set) error {
 	byPosition := map[string]traits{}
 	step := 1 + len(set.Files)/32 // a sample of the files is enough
 	err := parallel.For(ctx, (len(set.Files)+step-1)/step, parallel.Requests, func(ctx context.Context, i int) error {
-		t, err := (&file{File: &format.File{File: set.Files[i*step]}, set: s}).open(ctx)
+		t, err := (&file{File: &format.File{File: set.Files[i*step]}, set: s}).openUnchecked(ctx)
 		if fault.IsStorageFailure(err) {
 			return err
 		} else if err != nil {

@@ -37,7 +37,7 @@ func TestCSVSchemaInference(t *testing.T) {
 	}{
 		{"a,b\n1,x\n", "a int64 b string"},
 		{"5.1,3\n4.9,4\n", "f0 float64 f1 int64"},
-		{"5.1,x\n4.9,y\n", "5.1 float64 x string"},
+		{"5.1,x\n4.9,y\n", "set header=none"},
 		{"\ufeffa;b\n1;0x10\n", "a int64 b string"},
 		{"sep=|\r\na,b|c\r\n1,2|3\r\n", "a,b string c int64"},
 		{"a,b\r1, TRUE\r", "a int64 b bool"},

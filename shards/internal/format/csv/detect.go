@@ -39,7 +39,49 @@ func guessSeparator(head fileHead) (best byte, allMatch bool) {
 			allMatch = same == len(rows) && same > 1
 		}
 	}
+	if rows := head.rowsWithDoubleColons(); rows != nil && !(allMatch && head.rows(dialect{separator: best}).hasNumericColumn()) {
+		return doubleColon, rows.countWithFields(len(rows[0].fields)) == len(rows)
+	}
 	return best, allMatch
+}
+
+// rowsWithDoubleColons returns the rows of h if "::" divides them into a table, and nil otherwise. It requires a
+// numeric column, because "::" also occurs in qualified names and IPv6 addresses.
+func (h fileHead) rowsWithDoubleColons() headRows {
+	firstLine, _, _ := bytes.Cut(bytes.TrimSpace(h.text), newline)
+	if !bytes.Contains(firstLine, []byte(separatorText(doubleColon))) {
+		return nil
+	}
+	rows := h.rows(dialect{separator: doubleColon})
+	if rows.isRectangular() && (rows.hasNamesAboveNumbers() || rows.hasNumbersAmongSeveralColumns()) {
+		return rows
+	}
+	return nil
+}
+
+// hasNumericColumn reports whether some column has only numbers and nulls below the first row.
+func (rows headRows) hasNumericColumn() bool {
+	for i := range rows[0].fields {
+		if rows[1:].countNumbers(i, new(notation)) > 0 {
+			return true
+		}
+	}
+	return false
+}
+
+// countNumbers returns the number of numbers in the given column, or 0 if the column also contains text.
+func (rows headRows) countNumbers(column int, n *notation) (count int) {
+	for _, row := range rows {
+		if column >= len(row.fields) {
+			continue
+		}
+		if t, _, _ := n.parse(row.fields[column]); t == hasText {
+			return 0
+		} else if t&hasNumber != 0 {
+			count++
+		}
+	}
+	return count
 }
 
 // findTable looks for a table below title or metadata lines, and returns its separator and byte offset. It tries the

@@ -9,13 +9,13 @@
 //
 // The first 500 rows or 64 KiB of a file decide its dialect (detect.go, head.go, header.go and quoting.go):
 //
-//   - The separator is a comma, tab, semicolon or vertical bar, the character in Excel's line "sep=", or
+//   - The separator is a comma, tab, semicolon or vertical bar, the character in Excel's line "sep=", "::", or
 //     the spaces between numbers. A file with semicolons may have decimal commas.
 //   - Titles, metadata and comments above the header are skipped, with a warning. Above a table of two
 //     columns, pairs such as "Station,Oslo" count as metadata only if an empty row follows them and the
 //     table's first column has numbers or dates.
 //   - The first row is the header, unless it has only numbers and they are not consecutive like 0,1,2. If it
-//     resembles the rows below, headless.go warns. Files named like Spark's, part-00000-…-c000.csv, have no
+//     resembles the rows below, it is data or an error (headless.go). Files named like Spark's, part-00000-…-c000.csv, have no
 //     header if their first rows look like data.
 //   - A quoted field escapes a quote as "" or, as Spark does, with a backslash. A TSV file may have no
 //     quoting. If these rows don't reveal the style, the first later row that does decides.
@@ -25,8 +25,9 @@
 // Blank lines are skipped, and so are rows of only separators, with a warning. Columns without a name are
 // f0, f1 and so on, and are left out if they are empty. A repeated name a becomes a.1.
 //
-// doubts.go warns if blank lines divide the rows into groups, or if a file that was recognized only by its
-// contents may not be a table. separators.go warns if a file seems to use a separator that is not detected.
+// A "doubt" is an error that names the setting which says what is meant. There are doubts about files that may not be
+// tables (doubts.go), unusual separators (separators.go), stray quotes (quoting.go), further header rows
+// (extra_headers.go) and totals (totals.go).
 //
 // The text is UTF-8, or UTF-16 with a byte order mark. Other bytes are an error in the header and in the
 // columns that are read. If bad rows are skipped, such bytes make a row bad in any column.

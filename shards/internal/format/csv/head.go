@@ -32,7 +32,7 @@ func (h fileHead) rows(d dialect) headRows {
 
 // hasLeadingSpace reports whether any field might begin with a space, given the separator.
 func (h fileHead) hasLeadingSpace(separator byte) bool {
-	return bytes.HasPrefix(h.text, []byte(" ")) || bytes.Contains(h.text, []byte{separator, ' '}) || bytes.Contains(h.text, []byte("\n "))
+	return bytes.HasPrefix(h.text, []byte(" ")) || bytes.Contains(h.text, []byte(separatorText(separator)+" ")) || bytes.Contains(h.text, []byte("\n "))
 }
 
 // headRow is a row from the start of a CSV file, parsed for format detection.

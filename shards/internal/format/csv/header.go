@@ -75,10 +75,10 @@ func (t *rowReader) findHeader(ctx context.Context) error {
 	t.textHeads = l.textHeads
 	t.numericHeads = l.numericHeads
 	t.quoteAll = l.quoteAll
-	t.firstRowIsDataLike = l.firstRowIsDataLike
+	t.detected = l
 	if l.doubt != "" {
-		t.warnings.add(t.Lines.NextLine, "", `the file is read as a table with the separator %q, but %s, or to "csv" to confirm`,
-			string(rune(t.separator)), l.doubt)
+		t.addDoubt(t.Lines.NextLine, `the lines have the separator %q of a table, but %s, or to "csv" to read a table`,
+			separatorText(t.separator), l.doubt)
 	}
 	if l.tableOffset > 0 {
 		line, title := t.Lines.NextLine, bytes.TrimSpace(head[:text.EndOfLine(head)])
@@ -91,10 +91,11 @@ func (t *rowReader) findHeader(ctx context.Context) error {
 		}
 	}
 	if l.separatorDoubt != "" {
-		t.warnings.add(t.Lines.NextLine, "", "%s", l.separatorDoubt)
+		t.addDoubt(t.Lines.NextLine, "%s", l.separatorDoubt)
 	} else if t.csv.set.hasExplicitFormat && t.opts.separator == 0 {
-		t.warnIfTabsAreIgnored(head[l.tableOffset:])
+		t.doubtIgnoredTabs(head[l.tableOffset:])
 	}
+	t.tableLine = t.Lines.NextLine
 	t.notation = t.opts.notation
 	if t.separator != ';' && !l.hasDecimalCommas {
 		t.notation.decimal = cmp.Or(t.notation.decimal, '.')
@@ -110,15 +111,15 @@ func (d dialect) withSpaces(text []byte) []byte {
 	return bytes.ReplaceAll(text, []byte("\t"), []byte(" "))
 }
 
-// warnIfTabsAreIgnored warns if the table that begins with head gets a single column, although at least half of its
+// doubtIgnoredTabs adds a doubt if the table that begins with head gets a single column, although at least half of its
 // lines contain tabs. That happens if a title is followed by rows of different lengths.
-func (t *rowReader) warnIfTabsAreIgnored(head []byte) {
+func (t *rowReader) doubtIgnoredTabs(head []byte) {
 	first, _, _ := bytes.Cut(bytes.TrimLeft(head, "\r\n"), newline)
 	if t.separator != ',' || bytes.ContainsRune(first, ',') { // the comma is the default if no separator is found
 		return
 	}
 	lines, linesWithTabs := 0, 0
-	for line := range bytes.Lines(head) {
+	for line := range bytes.Lines(quotedText().ReplaceAllLiteral(head, []byte("text"))) {
 		if isBlankLine(line) {
 			continue
 		}
@@ -128,8 +129,8 @@ func (t *rowReader) warnIfTabsAreIgnored(head []byte) {
 		}
 	}
 	if linesWithTabs > 0 && 2*linesWithTabs >= lines {
-		t.warnings.add(t.Lines.NextLine, "", "the file is read as one column because this line has no separator, "+
-			`but other lines contain tabs; set skiprows in the csv option to skip a title, or sep="," to confirm`)
+		t.addDoubt(t.Lines.NextLine, "this line has no separator, but other lines contain tabs; "+
+			`set skiprows in the csv option to skip a title, or sep="," to read the file as one column`)
 	}
 }
 
@@ -139,10 +140,14 @@ type layout struct {
 	headSize, tableOffset   int // the number of bytes examined, and the offset of the table within them
 	textHeads, numericHeads int // how many numeric columns have text, or a number, in the first row
 	quoteAll                bool
-	hasDecimalCommas        bool   // whether the file has tabs, and its first rows show decimal commas
-	firstRowIsDataLike      bool   // whether the first row resembles data rather than a header
+	firstRow                firstRowKind
+	firstExtraLine          int // the results of findExtraHeaderLines
+	numHeaderLines          int
+	hasTokenGroups          bool   // the result of looksLikeTokenGroups
+	wasReadAsText           bool   // whether v0.12.0 took the table for plain text
 	doubt                   string // the result of formatDoubt, if the format was guessed
 	separatorDoubt          string // the result of separatorDoubt, if the separator was guessed
+	hasDecimalCommas        bool   // whether the file has tabs, and its first rows show decimal commas
 }
 
 // detectLayout detects the layout of the file that begins with head. It detects the quoting style too, unless known
@@ -168,7 +173,15 @@ func (t *rowReader) detectLayout(head fileHead, isWholeFile bool, known quoting)
 	}
 	rows := head.rows(l.dialect)
 	l.textHeads, l.numericHeads = rows.countNumericColumnHeads()
-	l.firstRowIsDataLike = !t.opts.isSet("header") && !t.csv.set.firstRowsMatch && rows.firstRowLooksLikeData()
+	if !t.opts.isSet("header") && !t.csv.set.firstRowsMatch {
+		l.firstRow = rows.classifyFirstRow(t.csv.isNamedBySpark())
+	}
+	if !t.opts.isSet("header") && len(t.opts.skipLines) == 0 {
+		l.firstExtraLine, l.numHeaderLines = rows.findExtraHeaderLines(head.text, &t.opts.notation)
+	}
+	l.hasTokenGroups = (l.separator == '\t' || l.separator == ' ') && l.textHeads == 0 && rows.looksLikeTokenGroups()
+	l.wasReadAsText = !t.csv.set.hasExplicitFormat && text.Format.HasSuffix(t.File.Name) && l.separator != ' ' &&
+		bytes.Contains(head.text[:min(len(head.text), 4096)], []byte{l.separator, ' '})
 	l.hasDecimalCommas = l.separator == '\t' && !t.csv.set.isOldIndex && rows.showDecimalCommas()
 	l.quoteAll = !slices.ContainsFunc(rows, func(r headRow) bool { return !r.allQuoted })
 	if t.csv.isFormatGuessed() {
@@ -238,9 +251,13 @@ func (t *rowReader) readHeader(ctx context.Context) error {
 		return &format.RowError{File: t.File.Name, Row: 0, Err: fmt.Errorf("line %d: %w", t.Line, err)}
 	}
 	t.firstLine = string(bytes.Join(s.fields, newline))
+	t.doubtTokenGroups()
 	header := t.isHeader(s.fields)
 	if !header {
 		t.pending = append(t.pending, savedText{bytes.Clone(text), t.Line})
+	} else {
+		t.doubtExtraHeaderLines()
+		t.rememberHeader(text, s.fields)
 	}
 	t.hasIndexColumn = header && len(s.fields) > 1 && (len(s.fields[0]) == 0 || string(s.fields[0]) == "Unnamed: 0")
 	seen, repeats := map[string]bool{}, map[string]int{}
@@ -259,35 +276,51 @@ func (t *rowReader) readHeader(ctx context.Context) error {
 	return nil
 }
 
-// isHeader reports whether fields, the file's first row, contains column names. It records a warning in ambiguous
-// cases.
+// isHeader reports whether fields, the file's first row, contains column names. It adds a doubt in ambiguous cases.
 func (t *rowReader) isHeader(fields [][]byte) bool {
-	const doubt = "the first row is read as the header, but looks like a row of data; set header=none or header=0 in the csv option"
-	switch set := t.csv.set; {
+	set, kind := t.csv.set, t.detected.firstRow
+	switch {
 	case t.opts.isSet("header"):
 		return t.opts.header >= 0
 	case set.isHeaderless:
 		return false
 	case !hasHeaderText(fields):
-		header := !set.firstRowsDiffer && areConsecutiveIntegers(fields)
-		if !header || set.firstRowsMatch {
-			return header
+		if set.firstRowsDiffer || !areConsecutiveIntegers(fields) {
+			return false
 		}
 		isPandasDefaultOrYear := string(fields[0]) == "0" || len(fields[0]) == 4
-		if !isPandasDefaultOrYear {
-			t.warnings.add(t.Line, "", doubt)
+		if set.firstRowsMatch || isPandasDefaultOrYear || kind == numberedHeader {
+			return true
 		}
-		return header
-	case t.firstRowIsDataLike,
-		t.textHeads == 0 && len(fields[0]) > 0 && !set.firstRowsMatch &&
-			(t.numericHeads > 0 && !looksLikeColumnNames(fields) || sparkFile().MatchString(t.File.Name)):
-		t.warnings.add(t.Line, "", doubt)
+	case kind == namedHeader || kind == numberedHeader:
+		return true
+	case kind == dataRow || t.separator == doubleColon: // files in the style of MovieLens rarely have a header
+		t.lacksHeader = true
+		return false
 	}
+	advice := ""
+	if t.csv.isFormatGuessed() {
+		advice = "; if the file is not a table, " + textAdvice
+	}
+	t.addDoubt(t.Line, "the first row looks like a row of data, but may be the header; "+
+		"set header=none in the csv option to read it as data, or header=0 to read it as column names%s", advice)
 	return true
 }
 
-// open opens the file, and reads its header. An empty file has no columns.
+// open opens the file, and reads its header. It fails if the structure of the file is in doubt.
 func (f *file) open(ctx context.Context) (*rowReader, error) {
+	t, err := f.openUnchecked(ctx)
+	if err != nil {
+		return nil, err
+	}
+	if err := t.checkStructure(ctx); err != nil {
+		return nil, errors.Join(err, t.Close())
+	}
+	return t, nil
+}
+
+// openUnchecked is like open, but ignores doubts. An empty file has no columns.
+func (f *file) openUnchecked(ctx context.Context) (*rowReader, error) {
 	l, err := text.OpenEncoded(ctx, f.File, f.set.opts.encoding)
 	if err != nil {
 		return nil, err

@@ -12,8 +12,15 @@ import (
 	"github.com/shardfeed/shardfeed/internal/encoding/stabletext"
 )
 
-// The heuristics in this file only decide whether to warn about a missing header. They never affect the rows that are
-// read.
+// firstRowKind says whether the first row of a file is a header or data.
+type firstRowKind int
+
+const (
+	namedHeader    firstRowKind = iota // a header, or a row that shows no sign of being data
+	numberedHeader                     // a header with numbers as names, such as years or wavelengths
+	ambiguousRow
+	dataRow
+)
 
 // headerVote is one column's verdict on whether the first row of a file is a header or data.
 type headerVote int
@@ -28,19 +35,64 @@ const (
 // maxComparedRows limits the number of rows that are compared with the first row.
 const maxComparedRows = 100
 
-// firstRowLooksLikeData reports whether the first row resembles the following data rows more than a header.
-func (rows headRows) firstRowLooksLikeData() bool {
-	if len(rows) < 2 {
-		return false
+// classifyFirstRow compares the first row with the rows below it. isNamedBySpark says whether the file is named like
+// the output of Spark, which writes no header by default.
+func (rows headRows) classifyFirstRow(isNamedBySpark bool) firstRowKind {
+	if len(rows) == 0 {
+		return namedHeader
 	}
 	first := rows[0].fields
+	if !hasHeaderText(first) && !areConsecutiveIntegers(first) {
+		return dataRow
+	}
+	textHeads, numericHeads := rows.countNumericColumnHeads()
 	var below [][][]byte
-	for _, row := range rows[1:min(len(rows), maxComparedRows)] {
+	for _, row := range rows[1:] {
 		repeated := len(first) > 1 && slices.EqualFunc(row.fields, first, bytes.Equal) // the header may be repeated on each page
 		if len(row.fields) == len(first) && !repeated {
 			below = append(below, row.fields)
 		}
 	}
+	looksLikeData := firstRowLooksLikeData(first, below[:min(len(below), maxComparedRows-1)])
+	mayLackHeader := numericHeads > 0 && !looksLikeColumnNames(first) || isNamedBySpark
+	isSuspect := looksLikeData || textHeads == 0 && len(first[0]) > 0 && mayLackHeader
+	if !isSuspect && hasHeaderText(first) {
+		return namedHeader
+	}
+	var numTexts, numRecurring, numCommonNames int
+	for i, field := range first {
+		value := bytes.TrimSpace(field)
+		switch {
+		case !isTextField(value) || nullPlaceholder().Match(value):
+			continue
+		case slices.ContainsFunc(below, func(row [][]byte) bool { return bytes.Equal(bytes.TrimSpace(row[i]), value) }):
+			numRecurring++
+		case isCommonColumnName(string(value)) && !bytes.ContainsRune(value, ' '):
+			numCommonNames++
+		}
+		numTexts++
+	}
+	hasNames := numCommonNames > 0 && numRecurring == 0
+	switch {
+	case numRecurring == 0 && numbersAreNames(first, below, hasNames):
+		return numberedHeader
+	case hasNames && numericHeads == 0:
+		return namedHeader
+	case !looksLikeData || numericHeads == 0 || textHeads > 0 || numCommonNames > 0:
+		return ambiguousRow
+	case numRecurring > 0 || numTexts == 0 || startsWithRowNumbers(first, below):
+		return dataRow
+	}
+	return ambiguousRow
+}
+
+// startsWithRowNumbers reports whether the first column counts up from the first row on.
+func startsWithRowNumbers(first [][]byte, below [][][]byte) bool {
+	return len(below) >= 2 && areConsecutiveIntegers([][]byte{first[0], below[0][0], below[1][0]}) && len(below[1][0]) > 0
+}
+
+// firstRowLooksLikeData reports whether first resembles the rows below it more than a header.
+func firstRowLooksLikeData(first [][]byte, below [][][]byte) bool {
 	// Column names can be numbers, such as years, or the default names of a DataFrame with an unnamed index.
 	indexed := len(first[0]) == 0 && !slices.ContainsFunc(below, func(row [][]byte) bool { return len(row[0]) == 0 })
 	numbered := indexed || looksLikeColumnNames(first)

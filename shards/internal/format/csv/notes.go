@@ -64,17 +64,8 @@ func (s *dataset) reportWarnings(ctx context.Context, file string, warnings *war
 	}
 }
 
-// totalRow matches a summary row that starts with "Total" or an equivalent in another language.
-var totalRow = lazy.Regexp(`(?i)^[\s",;|]*((grand |sub)?total(s|e|es| general| général)?|totaal|` +
-	`sum|summe|gesamt(summe|ergebnis)?|insgesamt|итого|合计|总计|合計)[ :"]*[,;|\t].*\d`)
-
-// addEndOfFileWarnings records warnings about a trailing totals row and about skipped empty rows. It is called after
-// the last row has been read.
+// addEndOfFileWarnings records warnings about skipped empty rows. It is called after the last row has been read.
 func (t *rowReader) addEndOfFileWarnings() {
-	if m := totalRow().FindSubmatch(t.lastRow.text); m != nil && !t.opts.isSet("skipfooter") {
-		t.warnings.add(t.lastRow.line, "", "the last row starts with %q and may be a total; "+
-			"set skipfooter=1 in the csv option to skip it, or skipfooter=0 to keep it", m[1])
-	}
 	if t.opts.isSet("skip_blank_lines") {
 		return
 	}
@@ -148,7 +139,6 @@ func (t *rowReader) addColumnWarnings(columns []columnStats, firstLine int) {
 			warnAboutText(plainDigitsAdvice)
 		case c.textCount == 1 && c.numberCount > 0 && c.firstText.line == firstLine:
 			warnAboutText("if the line is a second header row or contains units, set skiprows=[%d] in the csv option", firstLine-1)
-		case c.textCount == 1 && c.firstText.line == t.lastRow.line && totalRow().Match(t.lastRow.text): // addEndOfFileWarnings covers this case
 		case c.numberCount >= 10*c.textCount || c.numberCount > c.textCount && !c.hasDistinctTexts:
 			warnAboutText("most values are numbers, so if this value marks missing data, add it to na_values in the csv option")
 		case c.plainTextCount <= maxPlainTexts && c.textCount-c.plainTextCount > c.plainTextCount: // such as "free" among prices

@@ -101,8 +101,12 @@ func (o *options) set(key, value string) (err error) {
 	case "sep":
 		o.tabsSeparate = value == anyWhitespace
 		value = unescapeSetting(strings.ReplaceAll(value, anyWhitespace, " "))
+		if value == separatorText(doubleColon) {
+			o.separator = doubleColon
+			break
+		}
 		if len(value) != 1 || strings.ContainsAny(value, "\"\r\n\x00") {
-			return errors.New("the separator must be a single ASCII character other than a double quote, line break or NUL")
+			return errors.New(`the separator must be "::" or a single ASCII character other than a double quote, line break or NUL`)
 		}
 		o.separator = value[0]
 	case "decimal":

@@ -3,6 +3,7 @@ package csv
 import (
 	"bytes"
 	"cmp"
+	"slices"
 
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 )
@@ -109,7 +110,7 @@ func (s *splitter) inferQuoting(row []byte, isComplete bool, n int, escapes esca
 	for _, other.quoting = range []quoting{backslashQuotes, bareQuotes} {
 		length := other.split(row)
 		splitsCleanly := length > 0 && !other.hasTextAfterQuote && len(other.fields) == n
-		isUnquotedTSV := other.quoting == bareQuotes && s.separator == '\t'
+		isUnquotedTSV := other.quoting == bareQuotes && (s.separator == '\t' || s.separator == doubleColon)
 		if splitsCleanly && (other.hasEscape || isUnquotedTSV) {
 			return other.quoting
 		}
@@ -208,7 +209,7 @@ func (t *rowReader) examineEscapes(rows []byte, length int) bool {
 	return !t.escapes.needsMoreText || len(rows) > limit
 }
 
-// checkQuotes examines the quotes in text, the most recently read row, and records a warning if they are suspicious.
+// checkQuotes examines the quotes in text, the most recently read row, and returns an error if they would be misread.
 // It returns format.ErrAgain if the row reveals a different quoting style, so that the file must be read again.
 func (t *rowReader) checkQuotes(text []byte) error {
 	if t.names == nil || t.opts.quoting != unknownQuotes {
@@ -225,14 +226,17 @@ func (t *rowReader) checkQuotes(text []byte) error {
 			return err
 		}
 	} else if t.escapes.style.isSettled() && t.escapes.style != t.quoting {
-		t.warnings.add(t.Line, "", `the file escapes quotes both as "" and as \", so this row is misread; `+
+		return t.doubtf(t.Line, `the file escapes quotes both as "" and as \", so this row would be misread; `+
 			"to choose a style, "+escapeAdvice+", or set quoting=minimal")
 	}
-	mayListWords := t.separator == ' ' // as in CoNLL files, where a quote is a word
-	quotesMayBeLiteral := t.hasTextAfterQuote || inferred == bareQuotes || mayListWords
-	if t.rowIsComplete && quotesMayBeLiteral && isMultiline(text) {
-		t.warnings.add(t.Line, "", "a quoted field continues until line %d, so these lines are read as one row; "+
-			"set quoting=none in the csv option to read quotes as text, or quoting=minimal to confirm", t.Lines.NextLine-1)
+	if !t.rowIsComplete || !isMultiline(text) {
+		return nil
+	}
+	startsWithSpace := func(field []byte) bool { return len(field) > 0 && field[0] <= ' ' }
+	quoteIsWord := t.separator == ' ' && slices.ContainsFunc(t.fields, startsWithSpace) // as in CoNLL files
+	if t.hasTextAfterQuote || inferred == bareQuotes || quoteIsWord {
+		return t.doubtf(t.Line, "a quoted field continues until line %d, but its quote may be a stray one; "+
+			"set quoting=none in the csv option to read quotes as text, or quoting=minimal to read these lines as one row", t.Lines.NextLine-1)
 	}
 	return nil
 }
@@ -272,16 +276,16 @@ func (t *rowReader) warnIfEscapesAreAmbiguous() {
 	}
 }
 
-// warnAboutStreamedEscapes records a warning that a stream has returned rows with backslashes before the current row
+// streamedEscapesError returns the error for a stream that has returned rows with backslashes before the current row
 // changed the quoting style.
-func (t *rowReader) warnAboutStreamedEscapes() {
+func (t *rowReader) streamedEscapesError() error {
 	advice := "set quoting=minimal in the csv option instead of escapechar"
 	if t.quoting == bareQuotes {
 		advice = "set quoting=none in the csv option"
 	} else if t.quoting.usesBackslash() {
 		advice = escapeAdvice
 	}
-	t.warnings.add(t.firstBackslashLine, "", "the stream may have returned wrong values for quoted fields with backslashes, "+
+	return t.doubtf(t.firstBackslashLine, "the stream may have returned wrong values for quoted fields with backslashes, "+
 		"because the file's quoting style only became clear on line %d; %s", t.Line, advice)
 }
 

@@ -71,7 +71,7 @@ func (t *rowReader) appendRowsFast(p *text.Segment, size int) {
 	taken := 0
 	for _, end := range s.Ends {
 		row := t.Text[taken:end]
-		if end > limit || t.mayBeEmpty(row) || t.hasSeparatingTab(row) {
+		if end > limit || t.mayBeEmpty(row) || t.repeatsHeader(row) || t.hasSeparatingTab(row) {
 			break
 		}
 		t.Line = t.Lines.NextLine

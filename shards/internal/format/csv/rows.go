@@ -83,8 +83,7 @@ func (f *file) readRows(ctx context.Context, types map[string]columnType, write 
 		return write(columns)
 	})
 	if hasStreamedBackslash && errors.Is(err, format.ErrAgain) {
-		t.warnAboutStreamedEscapes()
-		f.set.reportWarnings(ctx, f.Name, &t.warnings)
+		return t.streamedEscapesError()
 	}
 	if err == nil {
 		t.warnIfEscapesAreAmbiguous()

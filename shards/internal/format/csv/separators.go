@@ -10,13 +10,12 @@ import (
 	"github.com/shardfeed/shardfeed/internal/encoding/stabletext"
 )
 
-// The heuristics in this file only decide whether to warn that a file seems to use a separator that is never
-// detected. They don't affect the rows that are read.
+// The heuristics in this file find separators that are too unusual to be used without the setting sep.
 
 // otherSeparators lists those separators. The more often one occurs in ordinary values, the more evidence it needs.
 var otherSeparators = []struct {
 	candidates   string // separated by spaces
-	anyWidth     bool   // whether to warn even if a detected separator yields several columns
+	anyWidth     bool   // whether to doubt the file even if a detected separator yields several columns
 	isConvincing func(headRows) bool
 }{
 	{"\x01 \x1f", true, func(headRows) bool { return true }}, // Hive's default, and ASCII's unit separator
@@ -31,7 +30,7 @@ var (
 	plainName  = lazy.Regexp(`^\s*[\pL_][\pL\d_ .-]*$`)
 )
 
-// separatorDoubt returns a warning if the table that starts with head seems to use one of otherSeparators instead of
+// separatorDoubt returns an error message if the table that starts with head seems to use one of otherSeparators instead of
 // the detected dialect d. Otherwise it returns "".
 func separatorDoubt(head fileHead, d dialect) string {
 	detected := head.rows(d)
@@ -51,11 +50,11 @@ func separatorDoubt(head fileHead, d dialect) string {
 				continue
 			}
 			advice := fmt.Sprintf("set sep=%q in the csv option to split them there", separator)
-			if len(separator) > 1 {
+			if len(separator) > 1 && separator != separatorText(doubleColon) {
 				advice = "only a single ASCII character is supported, so replace that separator with a tab in the file"
 			}
 			return fmt.Sprintf("the lines seem to use the separator %q, which is not detected automatically; "+
-				"%s, or set sep=%q to keep the current columns", separator, advice, string(rune(d.separator)))
+				"%s, or set sep=%q to keep it as text", separator, advice, separatorText(d.separator))
 		}
 	}
 	return ""

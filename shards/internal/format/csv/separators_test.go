@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-func TestUndetectedSeparatorWarnsUntilItIsSet(t *testing.T) {
+func TestUndetectedSeparatorIsRefusedUntilItIsSet(t *testing.T) {
 	const table, want = "id|text\n1|first\n2|\"a|b\"\n3|last\n", `id[1 2 3] text["first" "a|b" "last"]`
 	for _, separator := range []string{"\x01", "\x1f", "\x1e", "~", "^", "#", ":"} {
 		text := strings.ReplaceAll(table, "|", separator)
@@ -22,11 +22,10 @@ func TestUndetectedSeparatorWarnsUntilItIsSet(t *testing.T) {
 	}
 }
 
-func TestSeparatorWarnings(t *testing.T) {
+func TestSeparatorDoubts(t *testing.T) {
 	for text, want := range map[string]string{
 		"name~city\nAnn~Oslo\n":              `sep="~"`,
 		"1\x01yes, sir\n2\x01no, madam\n":    `sep="\x01"`,
-		"1::Up (2009)::5\n2::Heat::4\n":      "replace that separator with a tab",
 		"id¦text\n1¦a\n":                     "replace that separator with a tab",
 		"range\n1~5\n2~6\n":                  "",
 		"~/a\n~/b\n~/c\n":                    "",

@@ -28,9 +28,20 @@ func (q quoting) usesBackslash() bool { return q == backslashQuotes || q == like
 // isSettled reports whether later rows can no longer change the style.
 func (q quoting) isSettled() bool { return q == doubledQuotes || q >= backslashQuotes }
 
+// doubleColon stands for the separator "::" of MovieLens. Its value is a byte that cannot be a separator itself.
+const doubleColon = '\r'
+
+// separatorText returns separator as it is written in a file.
+func separatorText(separator byte) string {
+	if separator == doubleColon {
+		return "::"
+	}
+	return string([]byte{separator})
+}
+
 // dialect specifies how CSV rows are split into fields.
 type dialect struct {
-	separator         byte // a space matches any run of spaces
+	separator         byte // a space matches any run of spaces; see also doubleColon
 	tabsSeparate      bool // whether tabs count as spaces; only set if the separator is a space
 	quoting           quoting
 	skipSpace         bool // whether leading spaces are removed from fields
@@ -107,8 +118,12 @@ func (s *splitter) split(text []byte) int {
 			s.numQuoted++
 		}
 		rest := i
-		for i < len(text) && text[i] != separator && text[i] != otherSeparator && text[i] != '\n' {
-			i++
+		if separator == doubleColon {
+			i += lengthBeforeDoubleColon(text[i:])
+		} else {
+			for i < len(text) && text[i] != separator && text[i] != otherSeparator && text[i] != '\n' {
+				i++
+			}
 		}
 		if i == len(text) {
 			return -1
@@ -132,8 +147,20 @@ func (s *splitter) split(text []byte) int {
 		}
 		if last {
 			return i + 1
+		} else if separator == doubleColon {
+			i++
 		}
 	}
+}
+
+// lengthBeforeDoubleColon returns the offset of the first "::" or newline in text, or len(text) if there is neither.
+func lengthBeforeDoubleColon(text []byte) int {
+	for i, c := range text {
+		if c == '\n' || c == ':' && i+1 < len(text) && text[i+1] == ':' {
+			return i
+		}
+	}
+	return len(text)
 }
 
 // parseQuoted parses the quoted field at the start of text. It returns the field's value and its length including

@@ -6,11 +6,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"slices"
 	"sync/atomic"
 
 	"github.com/shardfeed/shardfeed/shards/internal/csvscan"
-	"github.com/shardfeed/shardfeed/shards/internal/format"
 	"github.com/shardfeed/shardfeed/shards/internal/format/text"
 )
 
@@ -18,6 +18,7 @@ import (
 type rowReader struct {
 	*text.Lines
 	splitter
+	structure
 	csv       *file
 	opts      *options
 	notation  notation
@@ -31,7 +32,6 @@ type rowReader struct {
 	quoteAll                bool     // whether all fields are quoted, in which case "" may mean null
 	firstLine               string   // the fields of the first row, joined with newlines
 	textHeads, numericHeads int      // how many numeric columns have text, or a number, in the first row
-	firstRowIsDataLike      bool     // whether the first row resembles data rather than a header
 
 	pending            []savedText    // rows that were read ahead, but not returned yet
 	lastRow            savedText      // a prefix of the most recently returned row
@@ -60,7 +60,9 @@ type savedText struct {
 // excludes.
 func (t *rowReader) next(ctx context.Context) (text []byte, err error) {
 	for len(t.pending) <= t.opts.skipFooter {
-		if text, err = t.nextRow(ctx); err != nil {
+		if text, err = t.nextRow(ctx); err == io.EOF {
+			return nil, cmp.Or(t.checkTotal(ctx), err)
+		} else if err != nil {
 			return nil, err
 		} else if t.opts.skipFooter == 0 {
 			break
@@ -80,8 +82,8 @@ func (t *rowReader) saveLastRow(row []byte) {
 	t.lastRow = savedText{append(t.lastRow.text[:0], row[:min(len(row), 256)]...), t.Line}
 }
 
-// nextRow returns the text of the next row, or io.EOF. It skips the lines listed in the skiprows option and, by
-// default, empty rows.
+// nextRow returns the text of the next row, or io.EOF. It skips the lines listed in the skiprows option,
+// repeated headers and, by default, empty rows.
 func (t *rowReader) nextRow(ctx context.Context) ([]byte, error) {
 	gapLine := 0 // the first blank line before the row
 	for {
@@ -94,9 +96,7 @@ func (t *rowReader) nextRow(ctx context.Context) ([]byte, error) {
 		if err != nil {
 			if len(t.Text) > text.MaxLine && t.rowHasQuote {
 				t.escapes = t.compareEscapes(t.Text, len(t.names), true)
-				if t.checkQuotes(t.Text) != nil {
-					return nil, format.ErrAgain
-				}
+				err = cmp.Or(t.checkQuotes(t.Text), err)
 			}
 			return nil, err
 		}
@@ -116,6 +116,10 @@ func (t *rowReader) nextRow(ctx context.Context) ([]byte, error) {
 		case t.opts.encoding != nil && bytes.Contains(row, []byte("\ufffd")):
 			return nil, t.File.Err(optionErrorf("line %d: the text is not valid %s; specify a different encoding in the csv option",
 				t.Line, t.opts.raw["encoding"]))
+		case t.repeatsHeader(row):
+			if err := t.skipRepeatedHeader(ctx); err != nil {
+				return nil, err
+			}
 		case !t.isEmptyRow(row):
 			if gapLine > 0 {
 				t.checkGap(gapLine)
@@ -150,7 +154,8 @@ func (t *rowReader) isEmptyRow(text []byte) bool {
 	}
 	for _, c := range text {
 		isSpace := c == ' ' || c == '\r' || c == '\n' || c == '\t' && t.tabsSeparate
-		if !isSpace && c != t.separator {
+		isSeparator := c == t.separator || c == ':' && t.separator == doubleColon
+		if !isSpace && !isSeparator {
 			return false
 		}
 	}
@@ -194,7 +199,7 @@ func (t *rowReader) fieldCountError(fields int, text []byte, isFirstRow bool) er
 		cause = "if a backslash escapes quotes in this file, " + escapeAdvice
 	case isMultiline(text):
 		cause = "a quoted field spans several lines; to read quotes as text, set quoting=none in the csv option"
-	case isFirstRow && fields == len(t.names)+1 && bytes.HasSuffix(bytes.TrimRight(text, "\r\n"), []byte{t.separator}):
+	case isFirstRow && fields == len(t.names)+1 && bytes.HasSuffix(bytes.TrimRight(text, "\r\n"), []byte(separatorText(t.separator))):
 		cause = "the row ends with a separator; add one to the header, or set skiprows=1 and header=none in the csv option"
 	case isFirstRow:
 		cause = "if the first line is a title or the file uses a different separator, set skiprows or sep in the csv option"
