@@ -128,7 +128,6 @@ type dataset struct {
 	hashes format.Hashes
 
 	hasExplicitFormat bool // whether Options.Format is set
-	isOldIndex        bool // see format.Choice
 
 	isOldIndex   bool   // see format.Choice.IsOldIndex
 	decimalMarks traits // the decimal marks that the sampled files show
@@ -165,7 +164,7 @@ func open(ctx context.Context, set *format.Set) ([]format.Part, error) {
 		return nil, err
 	}
 	s := &dataset{opts: opts, mode: set.Mode, wanted: set.Wanted, types: map[string]columnType{}, reported: map[string][]string{}}
-	s.hasExplicitFormat, s.isOldIndex = set.Format != "", set.Choice.IsOldIndex
+	s.hasExplicitFormat = set.Format != ""
 	for column, name := range set.Types {
 		t := fieldType(slices.Index(fieldTypeNames, name))
 		if t < 0 {

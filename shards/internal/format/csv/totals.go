@@ -77,13 +77,13 @@ func areSums(fields [][]byte, sums []columnSum) bool {
 	return hasMatch && !hasMismatch
 }
 
-// decimalMarks lists the ways in which columnSum reads a number, since spreadsheets may also group its digits.
-const decimalMarks = ".,"
+// amountMarks lists the ways in which columnSum reads a number, since spreadsheets may also group its digits.
+const amountMarks = ".,"
 
 // columnSum adds up the amounts in a column.
 type columnSum struct {
 	count  int // the number of amounts other than zero
-	byMark [len(decimalMarks)]float64
+	byMark [len(amountMarks)]float64
 }
 
 func (c *columnSum) add(field []byte) {
@@ -92,7 +92,7 @@ func (c *columnSum) add(field []byte) {
 	}
 	c.count++
 	for i := range c.byMark {
-		value, _ := parseAmount(field, decimalMarks[i])
+		value, _ := parseAmount(field, amountMarks[i])
 		c.byMark[i] += value
 	}
 }
@@ -100,7 +100,7 @@ func (c *columnSum) add(field []byte) {
 // equals reports whether field is the sum, allowing for amounts that were rounded after they had been added.
 func (c *columnSum) equals(field []byte) bool {
 	for i, sum := range c.byMark {
-		total, decimals := parseAmount(field, decimalMarks[i])
+		total, decimals := parseAmount(field, amountMarks[i])
 		tolerance := 1e-9 * math.Abs(sum)
 		if decimals > 0 {
 			tolerance += min(float64(c.count+1)*math.Pow10(-decimals)/2, 2e-3*math.Abs(sum))
