@@ -83,8 +83,8 @@ func TestSchemaDiffersBetweenFiles(t *testing.T) {
 		"csv: nulls then text": {"csv", "x,y\n,1\n", "x,y\nabc,2\n", wholeX, "", "Options.Types"},
 		"csv: boolean":         {"csv", "x,y\n0.5,1\n", "x,y\n1.5,2\ntrue,3\n", wholeX, "", "Options.Types"},
 		"csv: both marks":      {"csv", "x;y\n0.5;1\n", "x;y\n1.5;2\n2.5;2\n1,234;3\n", wholeX, "", "Options.Types"},
-		"csv: thousands":       {"csv", "x;y\n5;1\n", "x;y\n1,234;3\n", whole, "5 1.234", "thousands"},
-		"csv: leading zeros":   {"csv", "x,y\n5,1\n", "x,y\n007,3\n", whole, "5 7", "leading zeros"},
+		"csv: thousands":       {"csv", "x;y\n5;1\n", "x;y\n1,234;3\n", wholeX, "", "thousands"},
+		"csv: leading zeros":   {"csv", "x,y\n5,1\n", "x,y\n007,3\n", wholeX, "", "Options.Types"},
 
 		"parquet: narrow":       {"parquet", singleValueParquet[int8](t, `1`), singleValueParquet[int64](t, `-128`), options{}, "1 -128", ""},
 		"parquet: too wide":     {"parquet", singleValueParquet[int8](t, `1`), singleValueParquet[int64](t, `128`), options{}, "", "Options.Types"},

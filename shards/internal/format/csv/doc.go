@@ -37,8 +37,11 @@
 // A column gets the first of bool, int64, uint64, float64 and string that holds all its values, unless
 // Options.Types specifies a type (types.go). It stays text, with a warning, if a number type would change a value:
 // for integers beyond 64 bits, 1e999, and fractions mixed with an integer that float64 would round. Across
-// files, only the first 32 KiB of up to 32 files are checked for such integers. An integer found later is
-// rounded, with a warning.
+// files, only the first 32 KiB of up to 32 files are checked for such integers. An integer found later makes
+// its column unreadable.
+//
+// A column of zero-padded identifiers stays text too (infer.go). notation.go chooses the decimal mark, and
+// format.Spelling says which cells share a category or hash code.
 //
 // An empty field is null. Among numbers or booleans, so are NA, N/A, n/a, #N/A, <NA>, NaN, nan, NAN, -NaN,
 // -nan, null, NULL and None. In a column of text, "" is empty text, unless all fields are quoted or there
