@@ -35,6 +35,11 @@ class Stepper:
         return self._runner.finding
 
     @property
+    def uses_workers(self) -> bool:
+        """Whether the user's code runs in worker processes, and so leaves this process's variables unchanged."""
+        return self._runner.uses_workers()
+
+    @property
     def skipped(self) -> int:
         """The number of rows skipped so far because they failed to load."""
         return self._runner.skipped
@@ -47,9 +52,9 @@ class Stepper:
         """Open a new connection to the reader process."""
         return self._reader.ensure_ready().connect()
 
-    def files_fingerprint(self) -> str:
-        """Return a hash that changes if any data file is replaced or its modification time changes."""
-        return str(self._reader.calls().call({"Stamp": True}))
+    def file_fingerprints(self) -> dict[str, str]:
+        """Return hashes, by name, that change if a file is replaced or touched: see feed.fileFingerprints in Go."""
+        return dict(self._reader.calls().call({"Stamp": True}))
 
     def steps(self, row_range: range, max_rows: Callable[[], int]) -> Generator[Step, None, None]:
         """Yield batches of row indices that cover row_range. max_rows returns the size limit for each batch."""

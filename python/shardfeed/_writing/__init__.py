@@ -46,8 +46,10 @@ A legacy write is resumed with the encoder and column types of the release that 
 
 Each row is seeded with its index in the source. The output therefore does not depend on the number of workers or
 parts, or on whether the write was resumed, unless the transform is stateful. The workers monitor the transform's
-variables (_transforms/state_checks/stateful.py), and write() warns if one keeps changing while the rows are split among
-workers, tasks or calls.
+variables (_transforms/state_checks/stateful.py), because the transform is stateful if one keeps changing. If
+num_workers is not set, job.py then stops the workers, and continues with a single new one. That worker first
+transforms the stored rows again, to build its state. If its results differ from them, the part starts over. Wherever
+the rows remain split among workers, tasks or calls, write() warns.
 
 Parts and resuming
 ------------------
@@ -72,12 +74,12 @@ Rows from two different sources or transforms must never end up in one output. T
   (fingerprint.py, digest.py). The Go process stores them, and rejects a part or a resumed write for which they
   differ.
 - The fingerprints are hashes of the user's code, its settings and the file metadata. They can change without
-  affecting the output, for example after a fix for one bad row. A mismatch therefore only makes write() verify
-  more probes.
+  affecting the output, for example after a fix for one bad row. A mismatch therefore only makes write()
+  recompute all stored rows, and compare them with their checksums (segments.py).
 - A probe (probes.py) is the checksum of a stored block. A resumed write recomputes some of those blocks, and
-  raises ValueError on a mismatch. If they match but a fingerprint has changed, it may warn that other rows could
-  differ. Before it continues with a transform, it computes the first block twice. If the two results differ,
-  probes prove nothing, and it warns.
+  raises ValueError on a mismatch. If they match, but a fingerprint has changed and some rows are in no segment, it
+  may warn that those rows could differ. Before it continues with an unchanged transform, it computes the first block
+  twice. If the two results differ, probes prove nothing, and it warns.
 
 These hashes are stored with unfinished writes, so they must not change between releases.
 

@@ -25,6 +25,7 @@ class Block(NamedTuple):
     hash_offset: int = 0  # offset in `data` at which the checksummed bytes start
     held_id: int = 0  # ID that the Go process assigned to the block if it was already sent, otherwise 0
     images: ImageNotes | None = None
+    size_limit: int = 0  # the maximum number of source rows with which the block was read; see segments.py
 
 
 def encode(header: dict[str, Any], columns: Sequence[Column] = (), source: bytes = b"") -> Block:

@@ -192,6 +192,7 @@ class CodeDigest(DataDigest):
 
     def __init__(self, root: object) -> None:
         self._functions: set[bytes] = set()
+        self._defaults: set[str] = set()
         self._seen: dict[int, object] = {}
         self._names = set(_IMPLICIT_METHODS)
         self._namespaces: list[tuple[Mapping[str, object], set[str]]] = []  # (namespace, names already hashed)
@@ -203,6 +204,11 @@ class CodeDigest(DataDigest):
     def code(self) -> str:
         """The hash of the functions' code, excluding the variables that they reference."""
         return sha256(b"".join(sorted(self._functions))).hexdigest()[:16]
+
+    @property
+    def defaults(self) -> str:
+        """The hash of the default values of the functions' parameters."""
+        return sha256("".join(sorted(self._defaults)).encode()).hexdigest()[:16]
 
     def _take_pending_attributes(self) -> list[object]:
         """Return (name, value) pairs for the attributes that visited code mentions but that aren't hashed yet.
@@ -234,6 +240,7 @@ class CodeDigest(DataDigest):
             cells = [_cell_contents(cell) for cell in value.__closure__ or ()]
             if origin(value.__code__.co_filename) != "user":
                 return [value.__qualname__, value.__defaults__, *cells]
+            self._defaults.add(DataDigest([value.__defaults__, value.__kwdefaults__]).hash)
             return [
                 value.__defaults__,
                 value.__kwdefaults__,

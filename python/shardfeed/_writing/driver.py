@@ -34,7 +34,7 @@ from .tasks import TOKEN_KEY, Check, Outcome, Settings, WriteTask, process_id
 # would otherwise exceed _TASK_BYTES or _TASK_ROWS.
 _DEFAULT_TASKS, _MAX_TASKS = 64, 4096
 _TASK_BYTES, _TASK_ROWS = 256 << 20, 250_000
-_MAX_CHECKS = 128  # maximum number of stored parts to verify after the code or settings change
+_MAX_CHECKS = 64  # number of parts to sample if the workers ran different code
 
 _WORKERS_DIFFER = "The executor's workers do not all have the same code, settings or transform state"
 
@@ -233,7 +233,7 @@ class _Driver:
             return
         sampled_parts = {
             *part_by_worker.values(),
-            *(numbers[k] for k in spaced_indices(len(numbers), _MAX_CHECKS // 2)),
+            *(numbers[k] for k in spaced_indices(len(numbers), _MAX_CHECKS)),
         }
         checks = self._make_check_tasks(sorted(sampled_parts), parts)
         for check in checks:
@@ -278,19 +278,16 @@ class _Driver:
         return {number: part for number, part in changed.items() if self._verified.get(number) != part.probe}
 
     def _verify_parts(self, parts: dict[int, target.PartStatus]) -> None:
-        """Verify already written parts by having workers recompute a sample of their rows.
+        """Verify already written parts by having workers recompute their rows, or a sample if nothing has changed.
 
         Raise ValueError on a mismatch, and warn if the result is inconclusive.
         """
-        numbers = sorted(parts)
-        checks = self._make_check_tasks([numbers[k] for k in spaced_indices(len(numbers), _MAX_CHECKS)], parts)
+        checks = self._make_check_tasks(sorted(parts), parts)
         unverified: set[str] = set()
         for outcome in self._runner.outcomes(checks, lambda: None):
             unverified |= outcome.unverified
             self._verifier_hashes.add(outcome.verifier_hash)
             self._diagnostics.finding = max(self._diagnostics.finding, outcome.finding)
-        if len(checks) < len(parts):
-            unverified = unverified.union(*(ProbeRecord(part.probe).changes(self._rows) for part in parts.values()))
         if unverified:
             warn_unverified(unverified, f"the rows in {self._settings.path}", self._diagnostics)
 

@@ -44,8 +44,8 @@ class CountedFiles(WriteSource):
     def fingerprint_input(self) -> object:
         return self._stepper.table["version"], fingerprints.trim(self._stepper.table["order"])
 
-    def stamp(self) -> str:
-        return self._stepper.files_fingerprint()
+    def file_fingerprints(self) -> dict[str, str]:
+        return self._stepper.file_fingerprints()
 
 
 class UncountedFiles(WriteSource):
@@ -80,8 +80,8 @@ class UncountedFiles(WriteSource):
     def fingerprint_input(self) -> object:
         return self._partitioner and self._partitioner.version
 
-    def stamp(self) -> str | None:
-        return None if self._partitioner is None else self._partitioner.stamp
+    def file_fingerprints(self) -> dict[str, str]:
+        return {} if self._partitioner is None else {"files": self._partitioner.stamp}
 
     def steps(self, span: range, stepper: Stepper, block_size: Callable[[], int]) -> Generator[Step, None, None]:
         if isinstance(self.iterable, FileScanner):

@@ -22,6 +22,7 @@ _TARGET_SECONDS = 0.06  # target time for a worker to process one block
 _MAX_SECONDS = 1.0  # limit on that time when waits for a core are included
 _MIN_BLOCKS = 16  # a block is at most 1/16 the size of the work completed so far
 _RATE_WINDOW = 16  # number of recent blocks over which throughput is measured
+_GROWTH_INTERVAL = 8  # after the size limit grows, the completed work must grow by 1/8 before the limit can again
 
 
 class _Progress(NamedTuple):
@@ -37,9 +38,22 @@ class BlockSizer:
     """Adapts the number of rows per block to the measured throughput."""
 
     def __init__(self) -> None:
-        self.rows = BLOCK_ROWS  # size of the next block, a multiple of BLOCK_ROWS
+        self.rows = BLOCK_ROWS  # ideal size of the next block, a multiple of BLOCK_ROWS
+        self._limit = BLOCK_ROWS
+        self._next_growth = 0  # number of completed rows from which _limit may grow again
         self._done = 0
         self._recent: deque[_Progress] = deque(maxlen=_RATE_WINDOW)
+
+    def size_limit(self) -> int:
+        """Return the maximum size of the next block.
+
+        It follows `rows`, but changes rarely, because each change adds a segment to the saved progress (segments.py).
+        """
+        if self.rows > self._limit and self._done >= self._next_growth:
+            self._limit, self._next_growth = self.rows, self._done + self._done // _GROWTH_INTERVAL
+        elif self.rows <= self._limit // 2:
+            self._limit = self.rows
+        return self._limit
 
     def note(self, rows: int, workers: int, worker_times: StepTimes) -> None:
         """Record a completed block and update the size of the next one.

@@ -1,14 +1,17 @@
-"""Recompute a sample of the stored rows, to verify that the source and transform still produce them.
+"""Recompute stored rows, to verify that the source and transform still produce them.
 
-A probe is the checksum of one stored block. A mismatch is an error, because the output would mix two versions of
-the data. Matching probes prove nothing about the rows between them, so the checks return a set of unverified
-changes, which warn_unverified turns into a warning. Each is the name of a changed fingerprint ("code", "settings"
-or "files"), or "state" if the transform returns different rows on each call.
+If a fingerprint has changed, all rows are compared with their checksums (segments.py). Otherwise, and for rows that
+have no such checksums, only probes are compared. A probe is the checksum of one stored block. A mismatch is an error,
+because the output would mix two versions of the data. Matching probes prove nothing about the rows between them, so
+the checks return a set of unverified changes, which warn_unverified turns into a warning. Each is the name of a
+changed fingerprint, such as "code" or "files", or "state" if the transform returns different rows on each call.
 """
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+import json
+from collections.abc import Callable, Iterable, Sequence
+from contextlib import closing
 from typing import Any, NamedTuple
 
 from .._base.warning import warn
@@ -16,14 +19,28 @@ from .block import Block
 from .fingerprint import spaced_indices
 from .program import BLOCK_ROWS
 from .rows import Rows, WriteDiagnostics
+from .segments import Segment, covers, find_mismatch
 
 _MOST = 128  # maximum number of probes per part
+# The other fingerprints can differ between the parts of an unchanged program: it may read its part number, or a local
+# copy of the files.
+_SAME_IN_ALL_PARTS = {"code", "defaults", "companions"}
+
+ShowProgress = Callable[[int], object]  # is called with the number of source rows verified so far
 
 _STATEFUL_ADVICE = (
     " State is not shared between workers, tasks, parts or resumed calls, so deduplication can miss duplicates, "
     "counters can repeat, and buffered rows can be lost. If this affects your transform, delete the output and write "
     "it in a single call with num_workers=0 and without executor or part."
 )
+_ONE_WORKER_ADVICE = (
+    " write() therefore runs the transform in one process. If the variable is only a cache or a statistic, set "
+    "num_workers to use more."
+)
+
+
+def _hide_progress(done: int) -> None:
+    pass
 
 
 class Probe(NamedTuple):
@@ -39,7 +56,7 @@ class Probe(NamedTuple):
 
 
 class ProbeRecord:
-    """The sampled block checksums (probes) for one part, and fingerprints of the code that wrote it.
+    """The checksums (probes and segments) for one part, and fingerprints of the code that wrote it.
 
     The Go writer saves this record with the part's progress, in the "probe" field.
     """
@@ -57,38 +74,59 @@ class ProbeRecord:
         # Always probe the first block of an attempt, so that its rows are never stored under another attempt's
         # record.
         self._next_probe = 0
+        # Rows that earlier releases stored are in no segment.
+        self.segments = [Segment(*segment) for segment in stored.get("segments", ())]
+        self.is_stateful: bool = stored.get("stateful", False)  # whether one process ran a stateful transform
+        self._is_segment_open = False  # whether this attempt began the last segment
+        self._encoded = ""  # the start of to_json()'s result, or "" if it is out of date
 
-    def stored(self) -> dict[str, Any]:
+    def to_json(self) -> str:
+        """Encode the record. This runs for each block, so all but the last segment is encoded only if it changes."""
         assert self.main is not None
-        stored = {
-            **self.main._asdict(),
-            "code": "",
-            "fingerprints": self.fingerprints,
-            "others": self.samples,
-            "gap": self.gap,
-        }
-        return {**stored, "workers": self.workers} if self.workers else stored
+        if not self._encoded:
+            stored = {
+                **self.main._asdict(),
+                "code": "",
+                "fingerprints": self.fingerprints,
+                "others": self.samples,
+                "gap": self.gap,
+                **({"workers": self.workers} if self.workers else {}),
+                **({"stateful": True} if self.is_stateful else {}),
+                "segments": self.segments[:-1],
+            }
+            self._encoded = json.dumps(stored).removesuffix("]}") + ("," if len(self.segments) > 1 else "")
+        return self._encoded + (json.dumps(self.segments[-1]) if self.segments else "") + "]}"
 
-    def truncate(self, end: int) -> None:
+    def truncate(self, end: int, rows: Rows) -> None:
         """Discard the checksums of blocks that start at or after source row `end`.
 
         A checksum is sent before its block, so a killed write can leave checksums for rows that were never stored.
         """
         self.samples = [probe for probe in self.samples if probe.first < end]
+        self.segments = [segment for segment in self.segments if segment.first < end]
+        if rows.iterable is not None:  # it can be rewound by only one block, so it must not be read far beyond `end`
+            self.segments = [segment for segment in self.segments if segment.span[::BLOCK_ROWS][-1] <= end]
         if self.main is not None and self.main.first >= end:
             self.main = None
 
     def add(self, first: int, block: Block, is_main: bool, rows: Rows) -> bool:
-        """Record the checksum of `block` if it is due to be sampled, and return whether it was recorded.
+        """Add `block` to the last segment, sample it if that is due, and return whether the record has changed.
 
         `first` is the index of the block's first source row. `is_main` marks the first non-empty block, which is
-        always recorded. Initially, every block is sampled. Whenever the number of samples exceeds the limit, every
+        always sampled. Initially, every block is sampled. Whenever the number of samples exceeds the limit, every
         other one is dropped and the sampling interval doubles, which keeps them evenly spaced.
         """
         is_due = first >= self._next_probe
-        if not (is_due or is_main):
+        if not (is_due or is_main or rows.records_segments):
             return False
         probe = Probe(first, block.used, rows.digest(block))
+        if rows.records_segments:
+            self._extend_segment(probe, block.size_limit)
+        if not self.is_stateful and rows.diagnostics.finding.is_certain and (rows.has_one_worker or rows.workers < 2):
+            self.is_stateful, self._encoded = True, ""
+        if not (is_due or is_main):
+            return True
+        self._encoded = ""
         if is_main or self.main is None:
             self.main = probe
         if is_due:
@@ -99,13 +137,24 @@ class ProbeRecord:
         self._next_probe = self.samples[-1].first + self.gap
         return True
 
-    def covers(self, span: range) -> bool:
-        """Return whether every source row in `span` is covered by a recorded checksum."""
-        end = span.start
-        for probe in self.samples:
-            if probe.first <= end:
-                end = max(end, probe.span.stop)
-        return end >= span.stop
+    def _extend_segment(self, block: Probe, size_limit: int) -> None:
+        if not self._is_segment_open or self.segments[-1].size_limit != size_limit:
+            self.segments.append(Segment(block.first, 0, size_limit, ""))
+            self._is_segment_open, self._encoded = True, ""
+        self.segments[-1] = self.segments[-1].extended(block.rows, block.hash)
+
+    def has_segments_for(self, stored: range) -> bool:
+        """Return whether the segments cover the source rows in `stored`, which is empty for a complete part."""
+        spans = [segment.span for segment in self.segments]
+        return bool(spans) and covers(spans, range(stored.start, max(stored.stop, spans[-1].stop)))
+
+    def find_mismatch(
+        self, rows: Rows, segments: Sequence[Segment], blocks: Iterable[Block], show_progress: ShowProgress
+    ) -> range | None:
+        """Compare `segments` with their recomputed `blocks`, and return a range that contains a changed row, if any."""
+        samples = {probe.span: probe.hash for probe in self.samples}
+        hashes = ((block.used, rows.digest(block, drop=True)) for block in blocks)
+        return find_mismatch(segments, samples, hashes, show_progress)
 
     def update_fingerprints(self, rows: Rows) -> None:
         """Record the fingerprints and worker code hash of `rows`, which will produce the remaining output.
@@ -124,11 +173,13 @@ class ProbeRecord:
         return {name for name, value in self.fingerprints.items() if rows.fingerprints.get(name) != value}
 
 
-def verify_part(rows: Rows, record: ProbeRecord, stored: range, status: dict[str, Any]) -> set[str]:
-    """Verify the rows already stored for a part by recomputing a sample. Raise ValueError on a mismatch.
+def verify_part(
+    rows: Rows, record: ProbeRecord, stored: range, status: dict[str, Any], show_progress: ShowProgress = _hide_progress
+) -> set[str]:
+    """Verify the rows already stored for a part by recomputing them, or a sample. Raise ValueError on a mismatch.
 
-    Return the kinds of change ("code", "settings", "files" or "state") that may have affected the output without
-    being detected. A code change alone is not an error, so that fixing one bad row doesn't force a restart.
+    Return the kinds of change that may have affected the output without being detected. A code change alone is not
+    an error, so that fixing one bad row doesn't force a restart.
 
     `stored` is the range of source rows processed so far. status["done"] indicates whether the part is complete,
     and status["dir"] is the directory to show in messages.
@@ -136,6 +187,12 @@ def verify_part(rows: Rows, record: ProbeRecord, stored: range, status: dict[str
     if record.main is None:
         return set()
     changes = record.changes(rows)
+    is_complete = record.has_segments_for(stored)
+    can_read_twice = rows.iterable is None  # the probes must be compared too if the segments are incomplete
+    if changes - {"workers"} and (is_complete or can_read_twice):
+        has_compared = _verify_segments(rows, record, status["dir"], "in the previous run", show_progress)
+        if has_compared and is_complete:
+            return set()
     samples = record.samples if changes else []
     if rows.is_sequential and not changes and not status["done"]:
         samples = record.samples[-1:]  # detects whether the iterable has gained or lost rows
@@ -147,15 +204,17 @@ def verify_part(rows: Rows, record: ProbeRecord, stored: range, status: dict[str
         return {"state"}
     if will_transform and not record.fingerprints:
         return {"code"}
-    is_fully_covered = bool(record.samples) and not record.gap and record.covers(stored)
-    return changes - {"settings"} if is_fully_covered else changes
+    is_fully_covered = (
+        bool(record.samples) and not record.gap and covers([probe.span for probe in record.samples], stored)
+    )
+    return changes - {"settings", "defaults"} if is_fully_covered else changes
 
 
-def verify_other_parts(rows: Rows, records: Sequence[ProbeRecord], folder: str) -> set[str]:
-    """Verify that this process reproduces a sample of the rows stored by other parts of the write.
+def verify_other_parts(rows: Rows, records: Sequence[ProbeRecord], folder: str, is_join: bool = False) -> set[str]:
+    """Verify that this process reproduces the rows stored by other parts of the write.
 
     Raise ValueError on a mismatch. Return the names of the changed fingerprints whose effect on the output could
-    not be ruled out.
+    not be ruled out. Only a sample is compared, unless `is_join` is set and a part had different code or labels.
     """
     changed = [record for record in records if record.changes(rows)]
     max_per_part = max(2, _MOST // max(1, len(changed)))
@@ -164,6 +223,13 @@ def verify_other_parts(rows: Rows, records: Sequence[ProbeRecord], folder: str) 
         if record.main is None:
             continue
         changes = record.changes(rows)
+        if (
+            is_join
+            and changes & _SAME_IN_ALL_PARTS
+            and _verify_segments(rows, record, folder, "in another part", _hide_progress)
+        ):
+            if record.has_segments_for(range(record.samples[0].first, record.samples[-1].span.stop)):
+                continue
         samples = [record.samples[k] for k in spaced_indices(len(record.samples), max_per_part)] if changes else []
         _verify_probes(rows, record.main, samples, bool(changes), folder, "in another part")
         if "files" in changes or record.gap or len(samples) < len(record.samples):
@@ -181,6 +247,28 @@ def is_repeatable(rows: Rows, probe: Probe) -> bool:
     except Exception:  # the transform may raise on a row that it has already seen
         return False
     return len({block.hash for block in blocks}) == 1 and blocks[0].rows > 0
+
+
+def reproduces_first_block(rows: Rows, record: ProbeRecord) -> bool:
+    """Return whether a new worker reproduces the first stored rows, unlike one with its own random generator."""
+    return record.main is not None and _recompute_hashes(rows, [record.main]) == [record.main.hash]
+
+
+def _verify_segments(rows: Rows, record: ProbeRecord, folder: str, when: str, show_progress: ShowProgress) -> bool:
+    """Recompute all segments of `record`, and raise ValueError on a mismatch. Return False if they can't be compared.
+
+    `folder` and `when` are only used in the error message.
+    """
+    if record.main is None or not record.segments:
+        return False
+    # An earlier task or check in this process may already have modified the transform's state.
+    if rows.diagnostics.finding.variable and not is_repeatable(rows, record.main):
+        return False
+    with closing(rows.recompute_segments(record.segments, record.is_stateful)) as blocks:
+        mismatch = record.find_mismatch(rows, record.segments, blocks, show_progress)
+    if mismatch is not None:
+        raise _changed_rows_error(rows, mismatch, folder, when)
+    return True
 
 
 def _verify_probes(
@@ -227,14 +315,18 @@ def _verify_probes(
         if not mismatches:
             return True
         mismatch = mismatches[0]
+    raise _changed_rows_error(rows, mismatch.span, folder, when)
+
+
+def _changed_rows_error(rows: Rows, span: range, folder: str, when: str) -> ValueError:
     variable = rows.diagnostics.finding.variable
     advice = (
         f" If the transform keeps state in {variable!r}, for example to drop duplicates, write the data in a single "
         "call with num_workers=0."
     )
-    raise ValueError(
+    return ValueError(
         f"Directory {folder} contains rows from a different write. The transform or the source has changed: rows "
-        f"{mismatch.first} to {mismatch.span[-1]} now have different values than {when}. Restore the original "
+        f"{span.start} to {span[-1]} now have different values than {when}. Restore the original "
         "source, transform and settings, or delete the directory to start over." + (advice if variable else "")
     )
 
@@ -246,6 +338,11 @@ def warn_if_stateful(diagnostics: WriteDiagnostics) -> None:
         warn(diagnostics.finding.warning("The transform") + _STATEFUL_ADVICE)
 
 
+def warn_of_one_worker(diagnostics: WriteDiagnostics) -> None:
+    """Explain why write() does not use all cores."""
+    warn(diagnostics.finding.warning("The transform") + _ONE_WORKER_ADVICE)
+
+
 def warn_unverified(unverified: set[str], kept: str, diagnostics: WriteDiagnostics) -> None:
     """Warn that previously written rows are being kept, although they could not be fully verified.
 
@@ -253,11 +350,8 @@ def warn_unverified(unverified: set[str], kept: str, diagnostics: WriteDiagnosti
     describes the rows in the message, as in "the 100 rows in /data/out".
     """
     diagnostics.has_warned = diagnostics.has_warned or "state" in unverified
-    if "files" in unverified:
-        what = (
-            "A source file was replaced or touched, although its size and modification time are unchanged. If its "
-            "contents have changed,"
-        )
+    if unverified & {"files", "companions"}:
+        what = "A source file, or a file that accompanies it, was replaced or touched. If its contents have changed,"
     elif "state" in unverified and diagnostics.finding.variable:
         what = (
             diagnostics.finding.warning("The transform")

@@ -44,7 +44,11 @@ class WriterSession(ABC):
 
     def send_json(self, value: object) -> None:
         """Send a line of JSON."""
-        self.input.write(json.dumps(value).encode() + b"\n")
+        self.send_line(json.dumps(value))
+
+    def send_line(self, text: str) -> None:
+        """Send a line of JSON that is already encoded."""
+        self.input.write(text.encode() + b"\n")
         self.input.flush()
 
     def send_block_id(self, block_id: int) -> None:

@@ -5,9 +5,11 @@ from __future__ import annotations
 import os
 import sys
 from base64 import b64encode
+from collections import deque
 from collections.abc import Callable, Generator, Iterable, Sequence
 from contextlib import AbstractContextManager, closing, nullcontext
 from dataclasses import dataclass, field
+from functools import partial
 from hashlib import blake2b
 from typing import Any, NamedTuple
 
@@ -27,8 +29,10 @@ from .encoder import Encoder
 from .file_sources import CountedFiles, UncountedFiles
 from .held import ReaderProcessSession
 from .images import LOSSLESS, ImageFormat
+from .iterable import SequentialRows
 from .pace import MAX_BLOCK_ROWS, BlockSizer
 from .program import BLOCK_ROWS, SubprocessSession, WriterSession
+from .segments import Segment
 from .source import Excerpt, SourceOptions
 from .sources import make_source
 from .target import VERSION
@@ -36,8 +40,11 @@ from .transforms import ResultEncoder, unwrap_transform
 from .values import RowError
 
 _EncodedBlocks = Generator[tuple[Sequence[int], Any], None, None]
+_SizedSpan = tuple[range, Callable[[], int]]  # source rows, and a function that returns the next block's size limit
 
 _HAS_LOADER = is_unix()
+_PREFETCH = 4  # blocks per worker
+_KEPT_BLOCKS = _PREFETCH + 3  # blocks per worker to keep from an iterable; two calls reveal most stateful transforms
 _SEED_WARNING = (
     "The Dataset uses random numbers, but write() seeds each row from its index and ignores torch.manual_seed and "
     "numpy.random.seed, so every write produces the same values. To vary them, pass a different seed each time, for "
@@ -78,6 +85,7 @@ class Rows:
 
     task_lock: AbstractContextManager[object] = nullcontext()  # held while the user's code may run in this process
     is_partial = False  # whether other processes or calls transform some of the rows
+    has_one_worker = False  # whether a single worker transforms all rows, because the transform is stateful
 
     def __init__(
         self,
@@ -115,6 +123,10 @@ class Rows:
         self.is_sequential = source.iterable is not None
         self.is_table_copy = source.arrow is not None and source.in_memory  # in-memory Arrow data, copied as is
         self.has_transform = transform is not None
+        self.iterable = source.iterable if isinstance(source.iterable, SequentialRows) else None  # a Python iterable
+        # Otherwise, the plan and the checks identify the output, or the job has no blocks.
+        may_change = self.has_transform or source.is_file_based or (source.runs_user_code and source.arrow is None)
+        self.records_segments = may_change and not self.is_legacy  # whether to checksum every block
         self._encoder.image_format = image_format
         self.job_fields: dict[str, object] = {}  # extra fields for the Go struct writing.Job
         if self.is_legacy:
@@ -161,6 +173,16 @@ class Rows:
         """The number of worker processes, or 0 if no Loader has been created."""
         return self._loader.num_workers if "_loader" in vars(self) else 0
 
+    @property
+    def chooses_workers(self) -> bool:
+        """Whether a transform runs in workers, and the caller has left their number to write()."""
+        return self.has_transform and self._workers is None and self._stepper.uses_workers
+
+    def keep_first_rows(self, written: int) -> None:
+        """Keep an iterable's first rows, so that a stateful transform can start again after `written` source rows."""
+        if self.iterable is not None and self.chooses_workers:
+            self.iterable.keep_first_rows(written + _KEPT_BLOCKS * BLOCK_ROWS * self.workers)
+
     def _worker_times(self) -> StepTimes:
         """Return the time spent on all blocks so far. A write has no training steps, so the Pacer never resets it."""
         return self._loader._times.pacer.latest if "_loader" in vars(self) else StepTimes()
@@ -182,9 +204,8 @@ class Rows:
         )
         # A mismatch in the plan or checks rejects the job. A fingerprint mismatch only causes more verification.
         self.checks = {"the source's data": data_digest.hash}
-        self.fingerprints = {"code": code_digest.code, "settings": code_digest.hash}
-        if (stamp := source.stamp()) is not None:
-            self.fingerprints["files"] = stamp
+        self.fingerprints = {"code": code_digest.code, "defaults": code_digest.defaults, "settings": code_digest.hash}
+        self.fingerprints.update(source.file_fingerprints())
         self.plan = {
             "names": repr(list(self._names)) if self._names else "",
             "transform": "" if self._transform is None else "given",
@@ -234,7 +255,7 @@ class Rows:
             transform=self._transform,
             collate_rows=self._collator,
             num_workers=self._workers,
-            prefetch_factor=4,
+            prefetch_factor=_PREFETCH,
             worker_init_fn=_disable_tokenizer_threads,
             persistent_workers=False,
             **options,
@@ -244,12 +265,16 @@ class Rows:
     def _stepper(self) -> Stepper:
         return self._loader._stepper()
 
-    def blocks(self, span: range) -> Generator[Block, None, None]:
-        """Yield encoded blocks for the source rows in `span`, which may extend past the end of the data."""
+    def blocks(self, span: range, replayed: Sequence[Segment] = ()) -> Generator[Block, None, None]:
+        """Yield encoded blocks for the source rows in `span`, which may extend past the end of the data.
+
+        The blocks of the segments in `replayed` come first, and are computed by the same workers.
+        """
         sizer = BlockSizer()
-        with closing(
-            self._generate_blocks([span], False, lambda: BLOCK_ROWS if self.is_legacy else sizer.rows)
-        ) as blocks:
+        spans = [_with_limit(segment.span, segment.size_limit) for segment in replayed]
+        adapts = self._source.is_file_based and not self.is_legacy
+        spans.append((span, sizer.size_limit) if adapts else _with_limit(span, BLOCK_ROWS))
+        with closing(self._generate_blocks(spans, False)) as blocks:
             for block in blocks:
                 sizer.note(min(block.rows, block.used), self.workers, self._worker_times())
                 if block.images is not None:
@@ -261,36 +286,40 @@ class Rows:
 
     def recompute_blocks(self, spans: Sequence[range], in_one_process: bool = False) -> Generator[Block, None, None]:
         """Recompute previously written blocks for verification. `spans` contains each block's source rows."""
-        return self._generate_blocks(spans, in_one_process, lambda: BLOCK_ROWS if self.is_legacy else MAX_BLOCK_ROWS)
+        size_limit = BLOCK_ROWS if self.is_legacy else MAX_BLOCK_ROWS
+        return self._generate_blocks([_with_limit(span, size_limit) for span in spans], in_one_process)
+
+    def recompute_segments(self, segments: Sequence[Segment], in_one_process: bool) -> Generator[Block, None, None]:
+        """Recompute all blocks of previously written segments for verification."""
+        return self._generate_blocks([_with_limit(each.span, each.size_limit) for each in segments], in_one_process)
 
     def _emit_image_warnings(self, messages: Iterable[str]) -> None:
         for message in sorted(set(messages) - self.diagnostics.image_warnings):
             self.diagnostics.image_warnings.add(message)
             warn(message)
 
-    def _generate_blocks(
-        self, spans: Sequence[range], in_one_process: bool, block_size: Callable[[], int]
-    ) -> Generator[Block, None, None]:
+    def _generate_blocks(self, spans: Sequence[_SizedSpan], in_one_process: bool) -> Generator[Block, None, None]:
         """Yield encoded blocks for the source rows in `spans`. Raise ValueError if a row can't be stored.
 
-        For file sources, `block_size` is called to get the maximum number of rows in the next block.
+        Only file sources use the size limits.
         """
         source = self._source
         if source.iterable is None:
-            spans = [range(self.length or 0)[span.start : span.stop] for span in spans]
+            spans = [(range(self.length or 0)[span.start : span.stop], limit) for span, limit in spans]
         if source.arrays is not None:
-            for span in spans:
+            for span, _ in spans:
                 yield from self._encoder.encode_arrays(
                     source.arrays, range(span.start - source.first, span.stop - source.first), source.first
                 )
             return
         if source.arrow is not None and source.copy_source is not None:
-            for span in spans:
+            for span, _ in spans:
                 yield from source.copy_source.blocks(
                     range(span.start - source.first, span.stop - source.first), source.first
                 )
             return
-        with closing(self._encode_rows(spans, in_one_process, block_size)) as blocks:
+        limits: deque[int] = deque()  # the size limits of the blocks that the workers are computing
+        with closing(self._encode_rows(spans, in_one_process or self.has_one_worker, limits)) as blocks:
             while True:
                 with self.task_lock:
                     positions, block = next(blocks, ((), None))
@@ -301,25 +330,24 @@ class Rows:
                     raise ValueError(f"Cannot write rows {call[0]} to {call[-1]}: {block.problem}")
                 if isinstance(block, RowError):
                     raise ValueError(f"Cannot write row {positions[block.row]}: {block.problem}")
-                yield block
+                yield block._replace(size_limit=limits.popleft()) if limits else block
 
-    def _encode_rows(
-        self, spans: Sequence[range], in_one_process: bool, block_size: Callable[[], int]
-    ) -> _EncodedBlocks:
+    def _encode_rows(self, spans: Sequence[_SizedSpan], in_one_process: bool, limits: deque[int]) -> _EncodedBlocks:
         """Read, transform and encode the rows in `spans`, yielding (row indices, Block or RowError) pairs."""
         source = self._source
-        read = source.read(spans) if self._transform is None else None
+        ranges = [span for span, _ in spans]
+        read = source.read(ranges) if self._transform is None else None
         if read is not None:
             for positions, rows in read:
                 yield positions, self._encoder(rows)
         elif self._transform is None and not isinstance(source, CountedFiles) and not _HAS_LOADER:
-            yield from without_loader.blocks(source.indexed, spans, self._encoder, self._workers, self._seed or 0)
+            yield from without_loader.blocks(source.indexed, ranges, self._encoder, self._workers, self._seed or 0)
         else:
-            with closing(self._encode_with_loader(spans, in_one_process, block_size)) as steps:
+            with closing(self._encode_with_loader(spans, in_one_process, limits)) as steps:
                 yield from self._collator.finalize(steps) if isinstance(self._collator, ResultEncoder) else steps
 
     def _encode_with_loader(
-        self, spans: Sequence[range], in_one_process: bool, block_size: Callable[[], int]
+        self, spans: Sequence[_SizedSpan], in_one_process: bool, limits: deque[int]
     ) -> _EncodedBlocks:
         """Process the rows in `spans` with a Loader, yielding (row indices, encoded result) pairs.
 
@@ -329,7 +357,7 @@ class Rows:
         stepper = self._stepper
         seed_warning = _SEED_WARNING if self._seed is None and not self.saves_progress else ""
         with (
-            closing(self._steps(spans, block_size)) as steps,
+            closing(self._steps(spans, limits)) as steps,
             closing(stepper.run(steps, in_one_process, seed_warning)) as blocks,
         ):
             try:
@@ -344,9 +372,20 @@ class Rows:
                     ) from error.__cause__
                 raise
 
-    def _steps(self, spans: Sequence[range], block_size: Callable[[], int]) -> Generator[Step, None, None]:
-        for span in spans:
-            yield from self._source.steps(span, self._stepper, block_size)
+    def _steps(self, spans: Sequence[_SizedSpan], limits: deque[int]) -> Generator[Step, None, None]:
+        """Yield the Loader's steps for `spans`, and append to `limits` the size limit with which each was read."""
+        limit = 0  # stays 0 if the source has a fixed block size
+
+        def fetch_limit(size_limit: Callable[[], int]) -> int:
+            nonlocal limit
+            limit = size_limit()
+            return limit
+
+        for span, size_limit in spans:
+            with closing(self._source.steps(span, self._stepper, partial(fetch_limit, size_limit))) as steps:
+                for step in steps:
+                    limits.append(limit)
+                    yield step
 
     def close(self) -> None:
         """Close the source and the Loader, and warn about image options for columns that were never seen."""
@@ -355,6 +394,10 @@ class Rows:
             self._stepper.close()
         if self._columns:
             self._emit_image_warnings(self._encoder.image_format.unknown_column_warnings(self._columns))
+
+
+def _with_limit(span: range, size_limit: int) -> _SizedSpan:
+    return span, lambda: size_limit
 
 
 def _encoder_class(is_legacy: bool) -> Any:

@@ -101,9 +101,9 @@ class WriteSource:
         """Return a value to hash in order to detect whether the source has changed when a write is resumed."""
         return self.data
 
-    def stamp(self) -> str | None:
-        """Return a hash that changes if a file is replaced or touched, or None if there are no files."""
-        return None
+    def file_fingerprints(self) -> dict[str, str]:
+        """Return hashes, by name, that change if a file is replaced or touched."""
+        return {}
 
     def head(self) -> Sequence[object]:
         """Return the first few rows, which are checked for file paths passed by mistake.

@@ -6,15 +6,20 @@ from collections.abc import Generator, Iterable, Mapping, Sequence
 from functools import partial
 from typing import Any, NamedTuple
 
-from .._base.warning import warn
 from .._data.stream import Stream
 from .._data.streamed import Streamed
 from .._transforms.values.copies import Copy, MarkedColumns
 from .._transforms.values.passing import call_by_column
-from .._workers.outputs.results import BOOLEANS_WARNING, WriteTransform, WriteTransforms, is_boolean
+from .._workers.outputs.results import WriteTransform, WriteTransforms, is_boolean
 from .block import Block
 from .encoder import BlockSender
 from .values import RowError
+
+_BOOLEANS_ERROR = (
+    "The transform returned True or False, which write() would store instead of the row. To filter rows, return the "
+    "row to keep it, or None to drop it. If you do want to store booleans, specify a column name, as in "
+    'names=["keep"].'
+)
 
 
 def chain_transforms(data: object, transform: object, batched: bool, names: Sequence[str] | None) -> object:
@@ -76,7 +81,6 @@ class ResultEncoder:
     """
 
     _lists_are_values: bool | None = None  # whether [] is a row value rather than "no rows"; None until known
-    _has_warned = False
 
     def __init__(self, encoder: Any, batched: bool, has_names: bool) -> None:
         self._encoder = encoder
@@ -98,9 +102,8 @@ class ResultEncoder:
         if example is None and any(map(_is_empty_list, results)):
             return _WorkerResult(None, None, results)
         are_values = None if example is None else _is_single_list_row(example)
-        return _WorkerResult(
-            self._encode_results(results, bool(are_values), send_block), are_values, [], is_boolean(example)
-        )
+        are_booleans = is_boolean(example) or bool in map(type, results)  # `condition and row` gives False or a row
+        return _WorkerResult(self._encode_results(results, bool(are_values), send_block), are_values, [], are_booleans)
 
     def finalize(
         self, steps: Iterable[tuple[Sequence[int], _WorkerResult]]
@@ -112,9 +115,8 @@ class ResultEncoder:
         """
         pending: list[tuple[Sequence[int], _WorkerResult]] = []
         for numbers, encoded in steps:
-            if encoded.are_booleans and not self.has_names and not self._has_warned:
-                self._has_warned = True
-                warn(BOOLEANS_WARNING)
+            if encoded.are_booleans and not self.has_names:
+                raise ValueError(_BOOLEANS_ERROR)
             pending.append((numbers, encoded))
             if encoded.lists_are_values is not None:
                 self._lists_are_values = encoded.lists_are_values

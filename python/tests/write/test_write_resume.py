@@ -4,7 +4,6 @@ import os
 import subprocess
 import sys
 import types
-import warnings
 
 import numpy as np
 import pytest
@@ -147,9 +146,9 @@ def test_resume_detects_changed_environment_variable(tmp_path, monkeypatch):
 
 
 @pytest.mark.parametrize("kind", [list, iter])
-@pytest.mark.parametrize("probes, warns", [(128, False), (2, True)])
-def test_resume_accepts_harmless_setting_change(tmp_path, monkeypatch, kind, probes, warns):
-    """If a changed setting affects no stored row, write() resumes, and warns only if it cannot verify all rows."""
+@pytest.mark.parametrize("probes", [128, 2])
+def test_resume_accepts_harmless_setting_change(tmp_path, monkeypatch, kind, probes):
+    """If a changed setting affects no stored row, write() resumes without a warning, however few it samples."""
     monkeypatch.setattr("shardfeed._writing.probes._MOST", probes)
     bad = [350]
 
@@ -161,11 +160,7 @@ def test_resume_accepts_harmless_setting_change(tmp_path, monkeypatch, kind, pro
     with pytest.raises(ZeroDivisionError):
         write()
     bad.clear()
-    with warnings.catch_warnings(record=True) as caught:
-        warnings.simplefilter("always", UserWarning)
-        write()
-    warning_locations = [w.filename for w in caught if "write() keeps the 320 rows" in str(w.message)]
-    assert warning_locations == ([__file__] if warns else [])
+    write()
     assert read_columns(tmp_path / "a") == {"0": list(range(400))}
 
 
@@ -264,7 +259,7 @@ def transform(n):
     ids = [tokenizer.token_to_id(word), vocabulary[word]]
     return [*ids, word in STOP, len(PATTERN.findall(word)), Config.end, random.randrange(99)]
 
-shardfeed._writing.probes._MOST = 2  # so a changed fingerprint gives a warning
+shardfeed._writing.probes._verify_segments = None  # so a changed fingerprint gives an error
 shardfeed.write(sys.argv[1], range(1000), transform=transform, num_workers=2, resume=True)
 """
 

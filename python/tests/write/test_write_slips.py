@@ -27,19 +27,25 @@ def is_not_cat_batched(rows):
     return list(np.array([row["label"] for row in rows]) > 0)
 
 
-@pytest.mark.parametrize("kind", ["workers", "batched", "executor"])
-def test_predicate_used_as_transform_warns_once(tmp_path, pets, kind):
+@pytest.mark.parametrize("kind", ["workers", "batched", "executor", "mixed"])
+def test_predicate_used_as_transform_raises(tmp_path, pets, kind):
     with (
         ThreadPoolExecutor(1) as executor,
-        pytest.warns(UserWarning, match="return the row to keep it, or None to drop it") as caught,
+        pytest.raises(ValueError, match="True or False.*return the row to keep it, or None to drop it"),
     ):
         options = {
             "workers": {"transform": is_not_cat, "num_workers": 2},
             "batched": {"transform": is_not_cat_batched, "batched": True, "num_workers": 0},
             "executor": {"transform": is_not_cat, "executor": executor, "tasks": 2},
+            "mixed": {"transform": lambda row: bool(row["id"] != 1) and row, "num_workers": 0},
         }
-        assert shardfeed.write(tmp_path / "out", pets, **options[kind]) == 150
-    assert sum("True or False" in str(warning.message) for warning in caught) == 1
+        shardfeed.write(
+            tmp_path / "out", Dataset(tmp_path / "a.csv", types={"label": "category"}, skip_bad=500), **options[kind]
+        )
+    shardfeed.write(tmp_path / "out", pets, transform=lambda row: row if is_not_cat(row) else None, num_workers=0)
+    assert Dataset(tmp_path / "out").column("id").tolist() == [k for k in range(150) if k % 3]
+    shardfeed.write(tmp_path / "flags", pets, transform=is_not_cat, names=["keep"], num_workers=0)
+    assert Dataset(tmp_path / "flags").column("keep").tolist() == [k % 3 > 0 for k in range(150)]
 
 
 @pytest.mark.parametrize(

@@ -170,8 +170,7 @@ def test_resume_error_reports_which_argument_changed(tmp_path, kind):
     ]:
         with pytest.raises(ValueError, match=message):
             write(**change)
-    with pytest.warns(UserWarning, match="keeps the 86 rows"):
-        assert write() == len(WANT)
+    assert write() == len(WANT)
     assert read_table(tmp_path / "a").to_pylist() == WANT
 
 

@@ -166,7 +166,7 @@ func (s *server) dispatch(ctx context.Context, c Call) ([]byte, error) {
 	case c.Replacement != nil:
 		return s.findReplacement(ctx, *c.Replacement)
 	case c.Stamp:
-		stamp, err := s.pipeline.Stamp()
+		stamp, err := fingerprintFiles(s.pipeline.Tables())
 		if err != nil {
 			return nil, err
 		}

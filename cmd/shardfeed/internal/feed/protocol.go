@@ -208,7 +208,7 @@ type Call struct {
 	Photos bool
 	// Resolve requests the samples of a step, with buckets expanded into rows, and the source of each sample.
 	Resolve *batch.Step
-	// Stamp requests the result of pipeline.Pipeline.Stamp.
+	// Stamp requests the fileFingerprints of the dataset's files.
 	Stamp bool
 	// Units requests the result of pipeline.Pipeline.Units.
 	Units bool

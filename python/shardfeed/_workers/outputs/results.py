@@ -22,11 +22,6 @@ from ..._feed.originals import is_image
 from .copying import copy_row
 
 CALL_ROWS = 64  # the number of rows that write() passes to a batched transform per call
-BOOLEANS_WARNING = (
-    "The transform returned True or False, so write() will store that boolean instead of the row. To filter rows, "
-    "return the row to keep it, or None to drop it. If you do want to store booleans, specify a column name, as in "
-    'names=["keep"].'
-)
 _BATCHED_HINT = (
     "With batched=True, the transform receives a list of rows rather than a dict of columns. "
     'To get a column, use [row["text"] for row in rows].'
