@@ -49,7 +49,7 @@ def find_mismatch(
 
     `blocks` yields the source row count and checksum of each recomputed block. It is not read beyond the last segment.
     `samples` has the checksums of some single blocks, which reveal a change sooner, and locate it more precisely.
-    `on_progress` is called with the number of source rows compared so far.
+    `on_progress` is called with the number of source rows compared so far. Raise ValueError if `blocks` ends early.
     """
     compared = 0
     for segment in segments:
@@ -57,7 +57,10 @@ def find_mismatch(
         while recomputed.rows < segment.rows:
             rows, block_hash = next(blocks, (0, ""))
             if not rows:
-                return segment.span[recomputed.rows :]
+                raise ValueError(
+                    f"The source has only {recomputed.span.stop} rows, but write() needs to continue from row "
+                    f"{segments[-1].span.stop}. Make sure that the source has not changed since the write started."
+                )
             span = range(recomputed.span.stop, recomputed.span.stop + rows)
             if samples.get(span, block_hash) != block_hash:
                 return span
