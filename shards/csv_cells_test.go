@@ -41,6 +41,11 @@ func TestCSVSpellingsOfAValueShareItsHashCode(t *testing.T) {
 			t.Errorf("%q has the codes %v, want %v and a correction", text, got, want)
 		}
 	}
+	filled := hashing("v")
+	filled.FillText = map[string]string{"v": "False"}
+	if got := readIntegers(t, inDirectory(t, tree{"a.csv": "v,y\nFalse,0\n,0\n"}), filled, "v"); got[0] != got[1] {
+		t.Errorf("the cell False and the fill value False have the codes %v", got)
+	}
 	if hasCorrections(t, inDirectory(t, tree{"a.csv": "v,y\nT. Rex,0\n1.5,0\n"}), hashing("v")) {
 		t.Error("unchanged codes have a correction")
 	}
@@ -172,7 +177,11 @@ func TestCategoryOfListsIsRefused(t *testing.T) {
 }
 
 func TestMissingHashedColumnIsRefused(t *testing.T) {
-	for _, files := range []tree{{"a.csv": "USER,y\n7,0\n"}, {"a.jsonl": `{"USER":7,"y":0}`}} {
+	type click struct {
+		User int64 `parquet:"USER"`
+		Y    int64 `parquet:"y"`
+	}
+	for _, files := range []tree{{"a.csv": "USER,y\n7,0\n"}, {"a.parquet": encodeParquet(t, click{7, 0})}, {"a.jsonl": `{"USER":7,"y":0}`}} {
 		dir := inDirectory(t, files)
 		for _, isStreamed := range []bool{false, true} {
 			for column, want := range map[string]string{"user": `calls it "USER"`, "usr": "no such column"} {
@@ -186,6 +195,9 @@ func TestMissingHashedColumnIsRefused(t *testing.T) {
 				t.Error(err)
 			}
 		}
+		inMatrix := hashing("usr")
+		inMatrix.Matrices = map[string][]string{"m": {"USER", "y"}}
+		checkRefused(t, dir, inMatrix, "no such column")
 		if got := readIntegers(t, dir, hashing("USER"), "USER"); got[0] != storedCodes["7"] {
 			t.Errorf("got %v", got)
 		}

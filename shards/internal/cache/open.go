@@ -55,6 +55,9 @@ type Options struct {
 func (o Options) ReadOptions(f *format.Format) mapped.Options {
 	o.Read.Archive = f != nil && f.Archive
 	o.Read.SkipBad = o.SkipBad > 0
+	if f != nil && f.Takes&format.TakesCSV != 0 {
+		o.Read.FillText = respellFillText(o.Read.FillText, o.Format.Hashes)
+	}
 	return o.Read
 }
 

@@ -133,7 +133,7 @@ func (t *Table) openShards(ctx context.Context, files Files) error {
 		}
 	}
 	if len(t.shards) > 0 && len(t.opts.Hashes) > 0 {
-		if err := t.opts.CheckHashedColumns(t.shards[0].File.Names(), len(t.opts.Columns)+len(t.opts.Matrices) == 0); err != nil {
+		if err := t.opts.CheckHashedColumns(t.shards[0].File.Names(), true); err != nil {
 			return err
 		}
 	}
