@@ -16,17 +16,18 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/discover/filelist"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 	"github.com/shardfeed/shardfeed/shards/internal/format/all"
+	"github.com/shardfeed/shardfeed/shards/internal/format/array"
 	"github.com/shardfeed/shardfeed/shards/internal/format/folder"
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
-// mayHaveSplitsInside reports whether splits consists of zip archives that their own names do not divide.
+// mayHaveSplitsInside reports whether splits consists of zip archives or .npz files that their own names do not divide.
 func (s *search) mayHaveSplitsInside(ctx context.Context, splits splitFiles) bool {
 	if len(splits) != 1 || s.Split == "" {
 		return false
 	}
 	f, _, err := all.Choose(ctx, splits[splits.names()[0]], s.Format) // the caller reports the unknown split instead
-	return err == nil && f.ZippedFolder
+	return err == nil && (f.ZippedFolder || f == array.NPZ)
 }
 
 // searchMembers implements selectMembers, without the cache.

@@ -9,6 +9,7 @@ import (
 
 	"github.com/shardfeed/shardfeed/shards/internal/discover/filelist"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
+	"github.com/shardfeed/shardfeed/shards/internal/format/array"
 	"github.com/shardfeed/shardfeed/shards/internal/format/arrow"
 	"github.com/shardfeed/shardfeed/shards/internal/format/folder"
 	"github.com/shardfeed/shardfeed/shards/internal/index"
@@ -53,6 +54,8 @@ type Found struct {
 	Members   []format.MemberRange // the files to read in zip archives; see format.Options
 	Manifests manifest.Set
 	Unlisted  []Unlisted
+	// ArraySplits selects the arrays to read in .npz files; see format.Options.
+	ArraySplits []string
 	// LegacyRowHints tells the user how to get the rows that shardfeed's first release read from this path. It is
 	// empty unless those rows may differ from the current ones.
 	LegacyRowHints []string
@@ -270,6 +273,11 @@ func (s *search) findInConfig(ctx context.Context, c config, seen map[string]boo
 	d.LegacyRowHints = s.legacyRowHints(f, allSelected, d.Choice.HasLog)
 	if f.ZippedFolder {
 		return &d, s.selectMembers(ctx, &d, splits, unknownSplit)
+	}
+	if f == array.NPZ {
+		if err := s.selectArrays(ctx, &d, unknownSplit); err != nil {
+			return nil, err
+		}
 	}
 	if f.Folder {
 		s.assignClasses(ctx, &d, splits, c.Dir)

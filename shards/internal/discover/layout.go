@@ -397,8 +397,7 @@ func (s *search) selectSplits(splits splitFiles) ([]source.File, error) {
 				split = names[0] // the path already points to this split's directory
 			}
 			if split == "" {
-				return nil, fault.Optionf("shards: %s has no split %q; "+
-					"set Options.Split to one of %q, or combine several with +", s.path, name, names)
+				return nil, s.unknownSplitError(name, names)
 			}
 			chosen = append(chosen, split)
 		}
@@ -421,6 +420,11 @@ func (s *search) selectSplits(splits splitFiles) ([]source.File, error) {
 		return all, nil
 	}
 	return s.files, nil
+}
+
+// unknownSplitError returns the error for a split name that is not among the dataset's splits.
+func (s *search) unknownSplitError(name string, splits []string) error {
+	return fault.Optionf("shards: %s has no split %q; set Options.Split to one of %q, or combine several with +", s.path, name, splits)
 }
 
 // pathNamesSplits reports whether the dataset's path asks for each of splits, because it lists every file or mentions
