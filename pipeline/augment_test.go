@@ -63,15 +63,12 @@ func TestColorJitterIsIndependentPerColumn(t *testing.T) {
 	}
 }
 
-// A geometric augmentation causes a warning if it would misalign an image with another column, here a thumbnail or
-// bounding boxes. Both columns can be recognized only from their values.
+// A geometric augmentation causes a warning if it would misalign an image with another column, here a thumbnail that
+// can be recognized only from its values.
 func TestAugmentWarnsAboutMisalignedColumns(t *testing.T) {
-	boxes := batch.Ragged("objects", [][]byte{[]byte(`{"bbox": [1, 2, 3, 4]}`)})
-	for _, other := range []batch.Column{gradientImages(t, "small", 1, 2, 2), boxes} {
-		_, said := decodeEpoch(t, pipeline.Images{Augment: geometricAugmentations}, gradientImages(t, "photo", 1, 4, 4), other)
-		if len(said) != 1 || !strings.Contains(said[0], other.Name) {
-			t.Errorf("column %s: warnings = %q, want one that names the column", other.Name, said)
-		}
+	_, said := decodeEpoch(t, pipeline.Images{Augment: geometricAugmentations}, gradientImages(t, "photo", 1, 4, 4), gradientImages(t, "small", 1, 2, 2))
+	if len(said) != 1 || !strings.Contains(said[0], "small") {
+		t.Errorf("warnings = %q, want one that names the column", said)
 	}
 }
 

@@ -30,7 +30,7 @@ type batchColumns struct {
 func (p *Pipeline) initColumns(ctx context.Context) error {
 	switch {
 	case !p.set.HasStreams():
-		return p.initImageDecoding()
+		return p.initImageDecoding(ctx)
 	case p.hasForeignTransform():
 		p.columnsPending = true
 		return nil
@@ -69,17 +69,22 @@ func (p *Pipeline) inferStreamColumns(ctx context.Context) error {
 		p.batches.kinds = columnKinds(p.columns)
 		return nil
 	}
-	return p.initImageDecoding()
+	return p.initImageDecoding(ctx)
 }
 
 // initImageDecoding enables image decoding if any of the dataset's columns contain encoded images. In either case, it
 // sets p.columns to the resulting output columns.
-func (p *Pipeline) initImageDecoding() error {
-	images, err := imaging.NewBatchDecoder(p.cfg.imagingConfig(), p.reader.Columns)
+func (p *Pipeline) initImageDecoding(ctx context.Context) error {
+	cfg := p.cfg.imagingConfig()
+	cfg.HasOneChannel = func(column string) (bool, error) { return p.hasOneChannel(ctx, column) }
+	images, err := imaging.NewBatchDecoder(cfg, p.reader.Columns)
 	if err != nil {
 		return err
 	}
 	p.images = images
+	if !p.columnsPending { // Describe runs after Open has returned, when openedDataset must not change
+		p.imageCorrections = images.Corrections
+	}
 	p.columns = images.Columns
 	p.batches.kinds = columnKinds(p.reader.Columns)
 	p.batches.traits = p.reader.BatchTraits()

@@ -18,6 +18,10 @@ import (
 //
 // Images in one row that have the same random crop settings and aspect ratio are cropped to the same region, even
 // if their resolutions differ.
+//
+// A column of grayscale or palette images with a name such as "mask" or "segmentation" is decoded as
+// images.Labels, unless Mode is set. Reading fails if an image is resized, cropped or flipped, and a column such
+// as "bbox" would no longer match it.
 type Images struct {
 	// Height and Width set the output size. If they are 0, each image keeps its size. The column is then ragged,
 	// and an extra column such as "image:size" contains the height and width of each image.
@@ -101,6 +105,9 @@ func (im Images) options() imaging.Options {
 //
 // Deprecated: This is shardfeed's own plumbing. It keeps working, but programs don't need it.
 type Frames struct{ row imaging.Frames }
+
+// Err returns an error if the row's boxes would no longer match its image after decoding.
+func (f Frames) Err() error { return f.row.Err }
 
 // Of returns the value of images.Decoder.Frame for an image file of a column. That is the size of a reference
 // image, in which the random crop is chosen before it is scaled to the file. If file is nil, it stands for the

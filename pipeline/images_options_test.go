@@ -71,16 +71,17 @@ func TestImageWarnings(t *testing.T) {
 		images pipeline.Images
 		want   string
 	}{
-		"clipped":        {deep(1, 0), idColumn(2), pipeline.Images{}, `column "photo": 16-bit`},
 		"not clipped":    {deep(0, 255), idColumn(2), pipeline.Images{Flip: true}, ""},
-		"palette":        {photo, twice("mask", image.NewPaletted(size, color.Palette{color.White})), pipeline.Images{}, `"mask" appears to contain segmentation masks, but is being converted to RGB,`},
-		"resized":        {photo, twice("mask", image.NewGray(size)), pipeline.Images{Height: 2, Width: 2}, `"mask" appears to contain segmentation masks, but is being converted to RGB and resized`},
+		"palette":        {photo, twice("mask", image.NewPaletted(size, color.Palette{color.White})), pipeline.Images{}, ""},
+		"resized":        {photo, twice("mask", image.NewGray(size)), pipeline.Images{Height: 2, Width: 2}, ""},
+		"color, resized": {photo, twice("mask", image.NewRGBA(size)), pipeline.Images{Height: 2, Width: 2}, `but is being converted to RGB and resized`},
+		"rows, color":    {photo, twice("mask", image.NewRGBA(size)), pipeline.Images{Planar: true, Flip: true}, `"mask" appears to contain`},
 		"not decoded":    {photo, twice("mask", image.NewGray(size)), pipeline.Images{Encoded: true}, ""},
 		"array, flipped": {photo, array, pipeline.Images{Flip: true}, `column "y"`},
 		"labels":         {photo, array, pipeline.Images{Flip: true, Columns: optionsByColumn{"y": maskOptions}}, ""},
 		"gray, resized":  {photo, twice("mask", image.NewGray(size)), pipeline.Images{Columns: optionsByColumn{"mask": {Height: 2, Width: 2, Mode: "gray"}}}, `mode="labels"`},
 		"left out":       {photo, twice("mask", image.NewRGBA(size)), pipeline.Images{Columns: optionsByColumn{"photo": {Flip: true}}}, `"mask"`},
-		"rows, left out": {photo, twice("mask", image.NewGray(size)), pipeline.Images{Columns: optionsByColumn{"photo": {Flip: true}}}, `"mask"`},
+		"rows, left out": {photo, twice("mask", image.NewGray(size)), pipeline.Images{Columns: optionsByColumn{"photo": {Flip: true}}}, ""},
 		"rows, file":     {photo, twice("mask", image.NewGray(size)), pipeline.Images{Flip: true}, ""},
 		"rows, array":    {photo, array, pipeline.Images{Flip: true}, `column "y"`},
 		"array":          {photo, array, pipeline.Images{}, ""},
@@ -93,9 +94,12 @@ func TestImageWarnings(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		for _, err := range p.Epoch(t.Context(), 0, 0) {
+		for b, err := range p.Epoch(t.Context(), 0, 0) {
 			if err != nil {
 				t.Fatal(err)
+			}
+			if cfg.Whole {
+				p.Frames(b, 0)
 			}
 		}
 		if p.Close(); len(said) != min(1, len(c.want)) || !strings.Contains(strings.Join(said, ""), c.want) {

@@ -182,8 +182,8 @@ func TestResumeWithDifferentWorldSize(t *testing.T) {
 func TestDecodeMultipleImageColumns(t *testing.T) {
 	path := writeShards(t, batch.Ragged("photo", encodePNGs(t, 12)), idColumn(12), batch.Ragged("mask", encodePNGs(t, 12)))
 	for want, im := range map[string]pipeline.Images{
-		"[photo uint8[-1] photo:size int32[2] id int64 mask uint8[-1] mask:size int32[2]]": {},
-		"[photo uint8[3 4 5] id int64 mask uint8[3 4 5]]":                                  {Height: 4, Width: 5, Planar: true, Crop: "random"},
+		"[photo uint8[-1] photo:size int32[2] id int64 mask uint8[-1] mask:size int32[2]]": {Mode: "rgb"},
+		"[photo uint8[3 4 5] id int64 mask uint8[3 4 5]]":                                  {Height: 4, Width: 5, Planar: true, Crop: "random", Mode: "rgb"},
 	} {
 		alloc := &countingAllocator{}
 		p := openPath(t, path, pipeline.Config{BatchSize: 5, Images: im, Options: shards.Options{Alloc: alloc}})

@@ -115,6 +115,7 @@ func datasetCases(t *testing.T) []datasetCase {
 	augment := pipeline.Images{Height: 8, Width: 6, Crop: "random", Flip: true}
 	withMask := augment
 	withMask.Columns = map[string]pipeline.Images{"mask": {Mode: "labels"}}
+	augment.Mode = "rgb" // the default with which the releases decoded the column "mask"
 	return []datasetCase{
 		{name: "streaming", data: web, order: "streaming"},
 		{name: "streaming with lanes", data: web, order: "streaming:3"},

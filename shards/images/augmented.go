@@ -150,7 +150,7 @@ func (d Decoder) decodeAugmented(dst []byte, s source, region image.Rectangle, o
 	return nil
 }
 
-// isGray16 reports whether s is a 16-bit grayscale image, whose values are clipped when it is decoded to 8 bits.
+// isGray16 reports whether s is a 16-bit grayscale image.
 func isGray16(s source) bool {
 	if s.format == jpegFormat {
 		return false

@@ -37,8 +37,8 @@ func (c *codec) decode(dst []byte, s source, region image.Rectangle, out target)
 		resize16(dst, deep, s, region, out)
 		return nil
 	}
-	if s.warn != nil && needsClipping(m) {
-		s.warn("16-bit pixel values above 255 are clipped to 255 when the image is converted to 8 bits")
+	if err := s.fitIn8Bits(m); err != nil {
+		return err
 	}
 	if out.mode == Gray {
 		read = withGrayscale(read)

@@ -41,8 +41,9 @@ type Decoder struct {
 	MaxPixels int
 	// Alloc allocates the memory of batches. If it is nil, they use the Go heap.
 	Alloc batch.Allocator
-	// Warn, if set, is called for each 16-bit grayscale image whose values are clipped. It must be
-	// safe for concurrent use.
+	// Warn is never called.
+	//
+	// Deprecated: An image whose values would be clipped is now an error.
 	Warn func(message string)
 
 	// Resize resizes the shorter side of each image to this length, and then crops the
@@ -54,7 +55,8 @@ type Decoder struct {
 	Mode Mode
 	// Type is the element type of the output: Uint8 (the default), Uint16, Float16, BFloat16 or
 	// Float32. White is 255 for Uint8, 65535 for Uint16, and 1 for the floating-point types.
-	// Every type except Uint8 uses all 16 bits of a 16-bit image.
+	// Every type except Uint8 uses all 16 bits of a 16-bit image. With Uint8, a grayscale value above
+	// 255 is an error.
 	//
 	// In Labels mode, Type may be Uint8, Uint16, Int16, Int32, Int64 or Float32. By default, masks
 	// are decoded as Int64, but masks in an array column keep their type.
@@ -155,7 +157,6 @@ func (d Decoder) open(file []byte) (source, error) {
 	if err != nil {
 		return f, wrapDecodeError(err)
 	}
-	f.warn = d.Warn
 	if f.exif != nil && (d.Upright || f.alwaysUpright) {
 		f.orientation = parseOrientation(f.exif(file))
 	}
@@ -171,8 +172,8 @@ func wrapDecodeError(err error) error {
 	if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
 		return errors.New("images: the file is truncated")
 	}
-	if errors.Is(err, errTIFFSampleFormat) {
-		return fmt.Errorf("images: cannot decode the image: %w; remove the column's mode, type and layout options, "+
+	if errors.Is(err, errTIFFSampleFormat) || errors.Is(err, errTIFFChannels) {
+		return fmt.Errorf("images: cannot decode the image: %w; remove the column's size, mode, type and layout options, "+
 			"and decode it yourself in a transform", err)
 	}
 	_, isUnsupportedJPEG := errors.AsType[jpeg.UnsupportedError](err)

@@ -19,6 +19,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/shardfeed/shardfeed/internal/rows/imagekind"
 	"github.com/shardfeed/shardfeed/internal/testsupport/long"
 	_ "github.com/shardfeed/shardfeed/internal/testsupport/testenv"
 )
@@ -103,7 +104,14 @@ func testDecodeMatchesPillow(t *testing.T) {
 		}
 		d := Decoder{Width: n[4], Height: n[5], Crop: fixedCrop(image.Rect(n[0], n[1], n[2], n[3]))}
 		got := make([]byte, 3*d.Width*d.Height)
-		if err := d.Decode(got, readTestdata(t, "good/"+parts[0]), 0, 0); err != nil {
+		err = d.Decode(got, readTestdata(t, "good/"+parts[0]), 0, 0)
+		if isClippedByPillow := parts[0] == "gray16.png" || parts[0] == "gray16.tiff"; isClippedByPillow {
+			if !errors.Is(err, imagekind.ErrWouldClip) {
+				t.Errorf("%s: got error %v, want ErrWouldClip", name, err)
+			}
+			continue
+		}
+		if err != nil {
 			t.Errorf("%s: %v", name, err)
 			continue
 		}

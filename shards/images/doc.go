@@ -21,7 +21,7 @@
 // # Compatibility with Pillow
 //
 // By default, the output matches Pillow's Image.open(file).convert("RGB"). Grayscale images become
-// three equal channels, and 16-bit grayscale values are clipped to 255. Only the first frame of an
+// three equal channels, and 16-bit colors keep their upper 8 bits. Only the first frame of an
 // animation is decoded. Alpha channels and color profiles are ignored. The EXIF orientation is applied
 // only for TIFF files, or if [Decoder.Upright] is set.
 //
@@ -32,6 +32,8 @@
 //     and values then differ by up to 2.
 //   - Truncated and corrupt files return an error. Pillow decodes some of them, and fills the missing
 //     part with gray.
+//   - Pillow clips 16-bit grayscale values to 255. Such an image is an error here, unless [Decoder.Type]
+//     can hold its values.
 //   - A few BMP and TIFF variants, such as CMYK, return an error.
 package images
 

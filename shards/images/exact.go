@@ -11,7 +11,10 @@ import (
 // r.Window inside r.Size.
 func (c *codec) decodeResized(dst *pixels.Image, s source, r pixels.Resizing) error {
 	used := s.orientation.storedRect(sourceRegion(r), s.size)
-	_, read, _, err := c.decodePixels(s, used, 1, false)
+	m, read, _, err := c.decodePixels(s, used, 1, false)
+	if err == nil && !s.strict { // strict mode clips, because Pillow does
+		err = s.fitIn8Bits(m)
+	}
 	if err != nil {
 		return err
 	}

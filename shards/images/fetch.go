@@ -12,6 +12,7 @@ import (
 	"sync/atomic"
 
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/rows/imagekind"
 	"github.com/shardfeed/shardfeed/internal/rows/partial"
 )
 
@@ -41,7 +42,7 @@ func (d Decoder) Fetch(files func(context.Context, batch.Step) (*batch.Batch, er
 // ragged, and is followed by a column of sizes (see [SizeSuffix]).
 //
 // If a file cannot be decoded or Crop panics, the function returns a *batch.SampleError for the
-// first row that failed.
+// first row that failed. If Type cannot hold an image's values, it returns an ordinary error.
 func (d Decoder) Batches(limit int) func(context.Context, *batch.Batch) (*batch.Batch, error) {
 	decode := d.FramedBatches(limit)
 	return func(ctx context.Context, in *batch.Batch) (*batch.Batch, error) { return decode(ctx, in, nil) }
@@ -184,6 +185,9 @@ func (j *decodeJob) decode(dst, files batch.Column, row int) error {
 func (j *decodeJob) err(ctx context.Context, store *partial.Store[rowKey, []byte]) error {
 	var failures []error
 	for row, err := range j.errs {
+		if errors.Is(err, imagekind.ErrWouldClip) { // not a SampleError, because the sample must not be replaced
+			return fmt.Errorf("sample %d: column %q: %w", j.in.Samples[row], j.decoder.Column, err)
+		}
 		if err != nil {
 			failures = append(failures, &batch.SampleError{Sample: j.in.Samples[row], Err: err})
 		}

@@ -78,7 +78,7 @@ func TestDecodeWithRandomOptions(t *testing.T) {
 			}
 		}
 		err := d.Decode(zeros, file, 0, i)
-		if err != nil && strings.Contains(err.Error(), "color mask") {
+		if err != nil && (strings.Contains(err.Error(), "color mask") || strings.Contains(err.Error(), "would be clipped")) {
 			continue
 		}
 		if err != nil || d.Decode(ones, file, 0, i) != nil || string(zeros) != string(ones) {

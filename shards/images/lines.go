@@ -4,10 +4,15 @@ import (
 	"fmt"
 	"image"
 	"image/color"
+	"slices"
+
+	"github.com/shardfeed/shardfeed/internal/base/fault"
+	"github.com/shardfeed/shardfeed/internal/rows/imagekind"
+	"github.com/shardfeed/shardfeed/shards/images/internal/fastpng"
 )
 
 // lines returns a function that reads the lines of m as 8-bit RGBA. As in Pillow, 16-bit color values are
-// reduced to their upper 8 bits, while 16-bit grayscale values are clipped to 255.
+// reduced to their upper 8 bits, while 16-bit grayscale values are clipped to 255 (see fitIn8Bits).
 func (c *codec) lines(m image.Image) (lineReader, error) {
 	switch m := m.(type) {
 	case *image.YCbCr:
@@ -57,16 +62,33 @@ func (c *codec) lines(m image.Image) (lineReader, error) {
 	return nil, fmt.Errorf("unsupported image type %T", m)
 }
 
-// needsClipping reports whether m is a 16-bit grayscale image with values above 255, which are clipped in the
-// conversion to 8 bits.
-func needsClipping(m image.Image) bool {
-	gray, ok := m.(*image.Gray16)
-	for i := 0; ok && i < len(gray.Pix); i += 2 {
-		if gray.Pix[i] != 0 {
-			return true
+// fitIn8Bits prepares m, the decoded image of s, for 8-bit output. A 16-bit grayscale image keeps its values, so it is
+// an error if any exceeds 255. Scaling them instead would leave 16 levels of a 12-bit scan.
+func (s source) fitIn8Bits(m image.Image) error {
+	switch m := m.(type) {
+	case *image.Gray16:
+		for i := 0; i < len(m.Pix); i += 2 {
+			if m.Pix[i] != 0 {
+				return wouldClipError()
+			}
+		}
+	case *image.NRGBA64:
+		// Package png returns this type for grayscale with a tRNS chunk. Its lines consist of the upper bytes.
+		if s.format != pngFormat || s.file[pngColorType] != fastpng.Gray {
+			break
+		}
+		for pixel := range slices.Chunk(m.Pix, 8) {
+			if pixel[0] != 0 {
+				return wouldClipError()
+			}
+			pixel[0], pixel[2], pixel[4] = pixel[1], pixel[3], pixel[5]
 		}
 	}
-	return false
+	return nil
+}
+
+func wouldClipError() error {
+	return fault.Optionf("%w; set Images.Type to uint16 or float32 in Config.Images", imagekind.ErrWouldClip)
 }
 
 // line wraps read, which reads the lines of the frame, in a lineReader for the whole canvas. Pixels outside

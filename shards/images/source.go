@@ -17,7 +17,6 @@ type source struct {
 	orientation orientation
 	isCMYK      bool   // whether the file is a CMYK JPEG
 	turbo       *turbo // libjpeg-turbo; nil if it is unavailable or the file is not a JPEG
-	warn        func(string)
 	// strict makes decoding fail with ErrNotAsPillow unless Pillow is certain to decode the file to the same pixels.
 	strict bool
 }
@@ -53,7 +52,7 @@ func unknownFormatError(file []byte) error {
 		return errors.New("the file is a HEIC photo, which is not supported; convert it to JPEG, for example with heif-convert")
 	}
 	return fmt.Errorf("unknown image format (the file starts with %q); convert the file to PNG "+
-		"(a Python transform also accepts the 8-bit formats of Pillow, unless shardfeed resizes the images)", head)
+		"(a Python transform also accepts the formats of Pillow, unless shardfeed resizes the images)", head)
 }
 
 // isRGB reports whether Pillow's Image.open would open the file in mode "RGB".

@@ -39,8 +39,7 @@ func isCompatiblePNG(file []byte) bool {
 		case "acTL", "fcTL", "fdAT", "DDAT": // animations
 			ok = false
 		case "tRNS":
-			// For 16-bit grayscale with transparency, this package keeps the upper 8 bits, whereas Pillow clips to
-			// 255.
+			// For 16-bit grayscale with transparency, strict mode would keep the upper 8 bits, whereas Pillow clips.
 			ok = ok && (file[pngDepth] != 16 || file[pngColorType] != fastpng.Gray)
 		case "tEXt", "zTXt", "iTXt", "iCCP":
 			size, isValid := textSize(kind, data)

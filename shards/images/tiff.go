@@ -83,11 +83,17 @@ func isFax(file []byte) bool {
 // file would not help.
 var errTIFFSampleFormat = errors.New("TIFF files with floats, signed integers or more than 16 bits per sample are not supported")
 
+// errTIFFChannels is returned for images with more channels than PNG can store, such as satellite images.
+var errTIFFChannels = errors.New("TIFF files with more than four channels are not supported")
+
 func tiffHeader(file []byte) (image.Config, error) {
 	c, err := tiff.DecodeConfig(bytes.NewReader(file))
 	unsupported, _ := errors.AsType[tiff.UnsupportedError](err)
 	if slices.Contains([]tiff.UnsupportedError{"sample format", "BitsPerSample of 32", "BitsPerSample of 64"}, unsupported) {
 		return c, errTIFFSampleFormat
+	}
+	if err != nil && tiffTag(file, tagSamplesPerPixel) > 4 {
+		return c, errTIFFChannels
 	}
 	if err != nil {
 		return c, err

@@ -19,13 +19,15 @@ import (
 // A row may also have segmentation masks (columns in mode "labels") and coordinates. They refer to its primary image.
 // The aligner warns if they are not cropped and flipped like that image.
 type aligner struct {
-	columns   []shards.Column // the columns that are checked in each row
-	decoders  map[string]images.Decoder
-	primary   string            // the column of the primary image, or "" if there is none
-	whole     bool              // whether each column contains serialized values, which may be nested (Options.Whole)
-	cropKeys  map[string]string // by column; columns with equal keys share a random crop
-	warnings  *columnWarnings
-	inspected atomic.Int64 // counts rows, to limit how many are searched for masks and coordinates
+	columns    []shards.Column // the columns that are checked in each row
+	boxColumns []shards.Column // the columns that are named like boxes, which are checked in every row
+	boxHolders []shards.Column // boxColumns, and the columns whose values may have such fields
+	decoders   map[string]images.Decoder
+	primary    string            // the column of the primary image, or "" if there is none
+	whole      bool              // whether each column contains serialized values, which may be nested (Options.Whole)
+	cropKeys   map[string]string // by column; columns with equal keys share a random crop
+	warnings   *columnWarnings
+	inspected  atomic.Int64 // counts rows, to limit how many are searched for masks and coordinates
 }
 
 // newAligner returns an aligner, which keeps the crops of a row's images consistent. It returns nil if no decoder
@@ -40,11 +42,21 @@ func newAligner(cfg Config, columns []shards.Column, decoders map[string]images.
 		whole:    cfg.Whole,
 		warnings: warnings,
 	}
-	a.cropKeys = a.sharedCropKeys(cfg.Images, columns)
+	a.cropKeys = a.sharedCropKeys(cfg.Images.withMasksFollowingImage(columns), columns)
 	for _, c := range columns {
 		needsRowCheck := c.Kind != "number" || len(c.Shape) > 1 // anything but a number or a flat list of numbers
 		if needsRowCheck {
 			a.columns = append(a.columns, c)
+		}
+		if c.Kind == "image" || decoders[c.Name].Mode == images.Labels {
+			continue
+		}
+		isNamedLikeBoxes := mayNameCoordinates(c.Name)
+		if isNamedLikeBoxes {
+			a.boxColumns = append(a.boxColumns, c)
+		}
+		if isNamedLikeBoxes || c.Kind != "number" {
+			a.boxHolders = append(a.boxHolders, c)
 		}
 	}
 	return a
@@ -78,8 +90,8 @@ func (a *aligner) sharedCropKeys(opts Options, columns []shards.Column) map[stri
 }
 
 // measureRow collects the images in one row of the encoded batch, and reads the sizes needed to crop them
-// consistently. It warns if cropping or flipping would misalign the row's columns. A nil receiver returns the zero
-// value.
+// consistently. It warns if cropping or flipping would misalign the row's columns, and sets Frames.Err for boxes. A nil
+// receiver returns the zero value.
 func (a *aligner) measureRow(encoded *batch.Batch, row int) Frames {
 	if a == nil {
 		return Frames{}
@@ -91,11 +103,20 @@ func (a *aligner) measureRow(encoded *batch.Batch, row int) Frames {
 	searchesValues := row == 0 || a.inspected.Add(1) <= inspectedRows
 	comparesImages := len(f.rowImages) > 1
 	sharesCrops := len(a.cropKeys) > 0
-	if needsSizes := searchesValues || comparesImages || sharesCrops; !needsSizes {
+	boxColumns := a.boxColumns
+	if searchesValues {
+		boxColumns = a.boxHolders
+	}
+	if needsSizes := searchesValues || comparesImages || sharesCrops || len(boxColumns) > 0; !needsSizes {
 		return f
 	}
 	for i, each := range f.rowImages {
 		f.rowImages[i].size = uprightSize(each.file)
+	}
+	if len(boxColumns) > 0 {
+		if f.Err = a.checkBoxes(f, encoded, row, boxColumns); f.Err != nil {
+			return f
+		}
 	}
 	a.warnIfImagesMisaligned(f, encoded.Samples[row])
 	if searchesValues {

@@ -2,7 +2,6 @@ package imaging
 
 import (
 	"context"
-	"fmt"
 	"image"
 	"slices"
 
@@ -21,12 +20,16 @@ type Config struct {
 	Workers int
 	Alloc   batch.Allocator // allocates the decoded batches
 	Warn    func(string)
+	// HasOneChannel reports whether a column contains grayscale or palette images. It may read from the dataset.
+	HasOneChannel func(column string) (bool, error)
 }
 
 // BatchDecoder converts batches of image files into batches of pixels. It is safe for concurrent use.
 type BatchDecoder struct {
 	// Columns describes the batches after Decode.
 	Columns []shards.Column
+	// Corrections lists the reasons why v0.12.0 decoded other values with the same options.
+	Corrections []string
 
 	aligner    *aligner                 // aligns the crops of a row's images; nil without geometric transforms
 	checkMasks func(files *batch.Batch) // warns if a segmentation mask is decoded like an ordinary image
@@ -59,7 +62,7 @@ func NewBatchDecoder(cfg Config, columns []shards.Column) (*BatchDecoder, error)
 		b.aligner.warnAboutSpatialColumns(columns)
 	}
 	if cfg.Whole { // there is nothing to decode, so the columns stay as they are
-		warnAboutUndecodedMasks(columns, decoders, cfg.Images.Columns, warnings)
+		b.checkMasks = warnAboutUndecodedMasks(columns, decoders, cfg.Images.Columns, warnings)
 		b.Columns = append(b.Columns, columns...)
 		return b, nil
 	}
@@ -72,7 +75,7 @@ func NewBatchDecoder(cfg Config, columns []shards.Column) (*BatchDecoder, error)
 // addDecoders configures b to decode each column that has an entry in decoders, and records the output schema in
 // b.Columns. It also sets up the warning for segmentation masks that are decoded as ordinary images.
 func (b *BatchDecoder) addDecoders(cfg Config, columns []shards.Column, decoders map[string]images.Decoder, warnings *columnWarnings) error {
-	var masks, others []images.Decoder
+	var masks, recognizedMasks, others []images.Decoder
 	for _, c := range columns {
 		d, ok := decoders[c.Name]
 		if !ok {
@@ -83,20 +86,29 @@ func (b *BatchDecoder) addDecoders(cfg Config, columns []shards.Column, decoders
 			return fault.Optionf("pipeline: Options.Pad cannot be applied to mask column %q because masks must "+
 				"have the same size as their images; remove the column from that option", c.Name)
 		}
+		group := &others
+		if d.Mode == images.Labels {
+			group = &masks
+		} else if mayBeLabels(c, d) {
+			if isMask, err := cfg.HasOneChannel(c.Name); err != nil {
+				return err
+			} else if isMask {
+				d, group = asLabels(d, cfg.Images.Columns[c.Name]), &recognizedMasks
+			}
+		}
 		decoded, err := decodedColumns(d, c)
 		if err != nil {
 			return err
 		}
 		b.Columns = append(b.Columns, decoded...)
-		if d.Mode == images.Labels {
-			masks = append(masks, d)
-		} else {
-			others = append(others, d)
-		}
+		*group = append(*group, d)
+	}
+	if len(recognizedMasks) > 0 {
+		b.Corrections = []string{"a column of segmentation masks is now read as labels instead of colors"}
 	}
 	b.checkMasks = newMaskCheck(others, cfg.Images.Columns, warnings)
 	// Masks are decoded first, because they need the size from their image's file, which decoding replaces.
-	b.decoders = chainDecoders(cfg, slices.Concat(masks, others))
+	b.decoders = chainDecoders(cfg, slices.Concat(masks, recognizedMasks, others))
 	return nil
 }
 
@@ -129,13 +141,6 @@ func chainDecoders(cfg Config, decoders []images.Decoder) (all []columnDecoder) 
 		if i == len(decoders)-1 {
 			d.Alloc = cfg.Alloc
 		}
-		d.Warn = func(loss string) { // called if pixel values do not fit in the decoded type
-			advice := "set Images.Type to uint16 or float32 in Config.Images"
-			if augments(d) {
-				advice += ", and remove Images.Augment"
-			}
-			cfg.Warn(fmt.Sprintf("column %q: %s; to decode the images without losing pixel values, %s", d.Column, loss, advice))
-		}
 		all = append(all, columnDecoder{d.Column, d.FramedBatches(cfg.Workers)})
 	}
 	return all
@@ -149,6 +154,9 @@ func (b *BatchDecoder) HasImageColumns() bool { return len(b.decoders) > 0 }
 //
 // Frames also warns about columns that would be misaligned. The result is valid until the batch is released.
 func (b *BatchDecoder) Frames(encoded *batch.Batch, row int) Frames {
+	if row == 0 {
+		b.checkMasks(encoded)
+	}
 	return b.aligner.measureRow(encoded, row) // a nil aligner returns the zero Frames
 }
 
@@ -156,10 +164,11 @@ func (b *BatchDecoder) Frames(encoded *batch.Batch, row int) Frames {
 // batches. augmentationSeed takes the place of the batch's epoch in seeding random crops and flips. On error, Decode
 // also returns the name of the column that failed.
 func (b *BatchDecoder) Decode(ctx context.Context, encoded *batch.Batch, augmentationSeed int) (_ *batch.Batch, column string, err error) {
-	b.checkMasks(encoded)
 	rowFrames := make([]Frames, len(encoded.Samples))
 	for row := range rowFrames {
-		rowFrames[row] = b.Frames(encoded, row)
+		if rowFrames[row] = b.Frames(encoded, row); rowFrames[row].Err != nil {
+			return nil, "", rowFrames[row].Err
+		}
 	}
 	// The decoders take the epoch for their random choices from the batch, so substitute it for this call.
 	originalEpoch := encoded.Epoch

@@ -31,12 +31,12 @@
 // The Python package reads individual rows (shards.Options.Whole). In that case, the BatchDecoder decodes nothing.
 // Instead, the shardfeed command decodes single images for Python's workers, with the same decoders and frames.
 //
-// # Warnings
+// # Masks and coordinates
 //
 // Cropping an image without its boxes, or interpolating the class numbers of a mask, gives wrong
-// training data without an error. The data doesn't say which columns are such targets, so
-// coordinates.go guesses them from names, types and values, and masks.go from the files. A guess
-// causes at most one warning for each column.
+// training data. The data doesn't say which columns are such targets. Where names and values leave little doubt,
+// masks.go decodes a column as labels, and boxes.go returns an error. Otherwise, coordinates.go guesses from names,
+// types and values, and masks.go from the files. A guess causes at most one warning for each column.
 //
 // The guesses have two other uses. A column that is named like a mask is less likely to become the primary image.
 // And Options.checkAugment rejects an augmentation that would change a mask or move pixels away from their targets.

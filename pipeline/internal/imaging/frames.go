@@ -11,6 +11,9 @@ import (
 // Frames describes how the images of one row share a random crop. The crop is chosen for the largest image, and then
 // scaled to the others. The size of that largest image is called the frame. The zero Frames shares nothing.
 type Frames struct {
+	// Err is set if the row must not be decoded, because its boxes would no longer match its image.
+	Err error
+
 	aligner   *aligner // has the crop settings of all columns; nil in the zero Frames
 	rowImages []rowImage
 }

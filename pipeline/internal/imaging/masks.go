@@ -1,24 +1,58 @@
 package imaging
 
 import (
-	"bytes"
 	"cmp"
 	"fmt"
-	"image"
-	"image/color"
 	"slices"
 	"strings"
 
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/rows/imagekind"
 	"github.com/shardfeed/shardfeed/shards"
 	"github.com/shardfeed/shardfeed/shards/images"
 )
 
-// This file warns if a segmentation mask is decoded like an ordinary image. It does not affect the output.
+// This file handles the segmentation masks for which the user has not set mode "labels".
 //
 // A mask's pixels are class IDs. Converting them to RGB or interpolating them changes the IDs, which silently
-// corrupts training. Mode "labels" preserves the IDs, and crops the mask like its image. So the checks here
-// look for columns that seem to be masks, but have a different mode.
+// corrupts training. So a column is decoded as labels if its name says that it is a mask, it has no mode, and its
+// images have one channel. Weaker signs, such as the channels alone, only cause a warning.
+
+// mayBeLabels reports whether d's column is decoded as labels if its images have one channel.
+func mayBeLabels(c shards.Column, d images.Decoder) bool {
+	return c.Kind == "image" && d.Mode == "" && imagekind.NamesMask(c.Name)
+}
+
+// asLabels returns a decoder with the geometry of d that keeps the values of a mask. own has the column's own options,
+// if any. Unlike a mask in mode "labels", it may have a different resolution than its image, like any second image.
+func asLabels(d images.Decoder, own Options) images.Decoder {
+	d.Mode, d.Interpolation, d.Planar = images.Labels, "", false
+	d.Mean, d.Std, d.Augment = nil, nil, nil
+	d.Type = imagekind.LabelType(own.Type)
+	return d
+}
+
+// withMasksFollowingImage returns options in which the masks without an entry in o.Columns get the size, crop and flip
+// of the primary image's entry. The top-level options would leave them behind.
+func (o Options) withMasksFollowingImage(columns []shards.Column) Options {
+	primary, hasOwnOptions := o.Columns[o.primaryColumn(columns)]
+	if !hasOwnOptions || !primary.movesPixels() {
+		return o
+	}
+	followers := map[string]Options{}
+	for _, c := range columns {
+		mask, hasOwnOptions := o.forColumn(c.Name)
+		if hasOwnOptions || c.Kind != "image" || !imagekind.NamesMask(c.Name) {
+			continue
+		}
+		mask.Height, mask.Width, mask.Resize, mask.Flip = primary.Height, primary.Width, primary.Resize, primary.Flip
+		mask.Crop, mask.Scale, mask.Ratio = primary.Crop, primary.Scale, primary.Ratio
+		mask.Interpolation = images.Nearest
+		followers[c.Name] = mask
+	}
+	o.followers = followers
+	return o
+}
 
 // isNamedLikeMask reports whether a column's name contains a word such as "mask", "seg" or "depth".
 func isNamedLikeMask(column string) bool { return spatialName().MatchString(column) }
@@ -27,8 +61,15 @@ func isNamedLikeMask(column string) bool { return spatialName().MatchString(colu
 // columnOptions contains the options that the user has set for individual columns.
 //
 // This check is for shards.Options.Whole, with which the program receives the image files and decodes them itself.
-// The pixels are therefore not inspected.
-func warnAboutUndecodedMasks(columns []shards.Column, decoders map[string]images.Decoder, columnOptions map[string]Options, warnings *columnWarnings) {
+// Where the answer depends on the number of channels, it is left to the returned function, which inspects one row.
+func warnAboutUndecodedMasks(
+	columns []shards.Column, decoders map[string]images.Decoder, columnOptions map[string]Options, warnings *columnWarnings,
+) func(files *batch.Batch) {
+	warn := func(column string) {
+		warnings.warn(column, fmt.Sprintf("column %q appears to contain segmentation masks, "+
+			"but the image options may alter its class IDs or misalign it with the image; %s", column, labelsAdvice))
+	}
+	var undecided []string
 	for _, c := range columns {
 		d := decoders[c.Name]
 		looksLikeMask := c.Kind == "image" && isNamedLikeMask(c.Name)
@@ -40,9 +81,21 @@ func warnAboutUndecodedMasks(columns []shards.Column, decoders map[string]images
 		// With per-column options, a mask and its image may have different crop settings.
 		mayCropDifferently := len(columnOptions) > 0
 		mayAlter := changesFormat || d.Interpolation != "" || mayCropDifferently
-		if mayAlter && !maskWarningSuppressed(d, columnOptions) {
-			warnings.warn(c.Name, fmt.Sprintf("column %q appears to contain segmentation masks, "+
-				"but the image options may alter its class IDs or misalign it with the image; %s", c.Name, labelsAdvice))
+		switch {
+		case !mayAlter || maskWarningSuppressed(d, columnOptions):
+		case mayBeLabels(c, d):
+			undecided = append(undecided, c.Name)
+		default:
+			warn(c.Name)
+		}
+	}
+	return func(files *batch.Batch) {
+		for _, column := range undecided {
+			for _, each := range appendImages(nil, column, files.Column(column).Row(0).Data, 0) {
+				if !imagekind.HasOneChannel(each.file) {
+					warn(column)
+				}
+			}
 		}
 	}
 }
@@ -116,15 +169,5 @@ func describeConversion(d images.Decoder) string {
 // isGrayOrPalette reports whether an image file has one channel, as masks do. It returns false for all JPEG files,
 // since even gray ones are almost never masks, and for files whose header it cannot read.
 func isGrayOrPalette(file []byte) bool {
-	// PGM, PBM and GIF files always have one channel, so their signatures are enough.
-	if bytes.HasPrefix(file, []byte("P5")) || bytes.HasPrefix(file, []byte("P4")) || bytes.HasPrefix(file, []byte("GIF8")) {
-		return true
-	}
-	header, format, err := image.DecodeConfig(bytes.NewReader(file))
-	if err != nil || format == "jpeg" {
-		return false
-	}
-	_, isPalette := header.ColorModel.(color.Palette)
-	isGray := header.ColorModel == color.GrayModel || header.ColorModel == color.Gray16Model
-	return isPalette || isGray
+	return !(rowImage{file: file}).isJPEG() && imagekind.HasOneChannel(file)
 }

@@ -102,10 +102,11 @@ func cropsSameRegion(first, second images.Decoder, firstSize, secondSize image.P
 }
 
 // warnAboutSpatialColumns warns about columns whose name or type suggests masks or coordinates, because these are not
-// cropped and flipped with the images. It skips columns declared as masks (mode "labels"), which are kept aligned.
+// cropped and flipped with the images. It skips columns declared as masks (mode "labels"), which are kept aligned,
+// and boxes, which checkBoxes decides about.
 func (a *aligner) warnAboutSpatialColumns(columns []shards.Column) {
 	for _, c := range columns {
-		if looksLikeAnnotation(c) && a.decoders[c.Name].Mode != images.Labels {
+		if looksLikeAnnotation(c) && !namesBoxes(c.Name) && a.decoders[c.Name].Mode != images.Labels {
 			a.warnings.warn(c.Name, misalignedWarning(c.Name))
 		}
 	}
@@ -118,7 +119,7 @@ func (a *aligner) warnAboutSpatialValues(encoded *batch.Batch, row int, primaryS
 		if a.decoders[c.Name].Mode == images.Labels || a.warnings.warned(c.Name) {
 			continue
 		}
-		if name := a.findAnnotation(c, encoded.Column(c.Name).Row(row).Data, primarySize); name != "" {
+		if name := a.findAnnotation(c, encoded.Column(c.Name).Row(row).Data, primarySize); name != "" && !namesBoxes(name) {
 			a.warnings.warn(c.Name, misalignedWarning(name))
 		}
 	}

@@ -27,6 +27,9 @@ type Options struct {
 	Augment       augment.List
 	Encoded       bool
 	Columns       map[string]Options
+
+	// followers has the options of the masks that have no entry in Columns, if their image has one.
+	followers map[string]Options
 }
 
 // movesPixels reports whether the options resize or flip images, which changes the coordinates of pixels.
@@ -46,7 +49,10 @@ func (o Options) forColumn(column string) (options Options, hasOwnOptions bool) 
 	if !hasOwnOptions {
 		options = o
 	}
-	options.Columns = nil
+	if follower, ok := o.followers[column]; ok {
+		options = follower
+	}
+	options.Columns, options.followers = nil, nil
 	return options, hasOwnOptions
 }
 
@@ -65,6 +71,7 @@ func (o Options) Decoders(seed uint64, columns []shards.Column) (map[string]imag
 	if err := o.checkColumns(columns); err != nil {
 		return nil, err
 	}
+	o = o.withMasksFollowingImage(columns)
 	all := map[string]images.Decoder{}
 	primary := o.primaryColumn(columns)
 	primaryOptions, _ := o.forColumn(primary) // the top-level options, if there is no primary image

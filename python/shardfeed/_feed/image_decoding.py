@@ -80,6 +80,31 @@ def open_image(file: bytes | memoryview, where: str) -> ImageFile:
     return image
 
 
+def is_unsupported_tiff(file: bytes | memoryview) -> bool:
+    """Report whether file is a complete TIFF file for which Pillow has no mode, such as one with 13 channels."""
+    header = bytes(file[:16])
+    if not header.startswith((b"II*\0", b"MM\0*", b"II+\0")):
+        return False
+    with suppress(OSError):
+        open_image(file, "")
+        return False
+    from PIL import TiffImagePlugin as tiff  # noqa: N813
+
+    try:
+        is_big_tiff = header.startswith(b"II+")
+        tags = tiff.ImageFileDirectory_v2(header if is_big_tiff else header[:8])
+        stream = io.BytesIO(file)
+        stream.seek(tags.next)
+        tags.load(stream)
+        offsets = tags.get(tiff.STRIPOFFSETS) or tags[tiff.TILEOFFSETS]
+        counts = tags.get(tiff.STRIPBYTECOUNTS) or tags[tiff.TILEBYTECOUNTS]
+        limit = 2 * (pillow().Image.MAX_IMAGE_PIXELS or float("inf"))  # Pillow's error for huge images is right
+        is_complete = all(offset + count <= len(file) for offset, count in zip(offsets, counts, strict=True))
+        return is_complete and bool(0 < tags[tiff.IMAGEWIDTH] * tags[tiff.IMAGELENGTH] <= limit)
+    except Exception:  # Pillow raises many exception types for a corrupt directory
+        return False
+
+
 def load_pixels(image: Image, where: str) -> Image:
     """Decode an opened image and return it. Any failure is raised as an OSError."""
     try:

@@ -158,7 +158,10 @@ class Layout:
 
     def _images(self, name: str, kind: Any, convert: Callable[[ndarray], Any], buffer: Any, begin: int, starts: List[int], sizes: List[List[int]]) -> Any:
         """Return one array if all images have the same size, else a list."""
-        shapes = [image_options.pixel_shape(self.images[name], size) for size in sizes]
+        options = self.images[name]
+        if "Mode" not in options and starts[-1] - starts[0] == sum(height * width for height, width in sizes):
+            options = {"Mode": "labels"}  # The column has one channel, so it was recognized as a mask.
+        shapes = [image_options.pixel_shape(options, size) for size in sizes]
         if all(size == sizes[0] for size in sizes):
             return convert(ndarray((len(sizes), *shapes[0]), kind, buffer, begin))
         return [convert(ndarray(shape, kind, buffer, begin + start * kind.itemsize)) for shape, start in zip(shapes, starts)]

@@ -103,6 +103,8 @@ def image_from_file(
 ) -> Any:
     """Decode an image file with Pillow, and then crop, resize and flip it.
 
+    A valid TIFF file that Pillow cannot represent is returned as bytes, if it needs no change.
+
     Args:
         data: The bytes of the file.
         where: A description of the file for error messages.
@@ -115,7 +117,13 @@ def image_from_file(
         interpolation: The name of a Pillow filter, or "" for the default.
     """
     pil = lazy_images.pillow()
-    image = image_decoding.decode_image(data, where, rgb)
+    try:
+        image = image_decoding.decode_image(data, where, rgb)
+    except OSError:
+        is_unchanged = not rgb and not flip and size == (0, 0)
+        if is_unchanged and image_decoding.is_unsupported_tiff(data):
+            return bytes(data)
+        raise
     if size != (0, 0):
         if interpolation:
             resample = getattr(pil.Image, interpolation.upper())
@@ -149,17 +157,19 @@ def decode_rejected_image(data: memoryview, where: str, *arguments: Any) -> obje
     """Decode a file that Go has rejected with Pillow, which supports more formats.
 
     A rejected JPEG or PNG file is corrupt, so it is decoded only if the program lets Pillow load truncated images.
-    The arguments are those of image_from_file, followed by the mode of the result and Go's error message.
+    The arguments are those of image_from_file, followed by the mode of the result, whether that mode is only a
+    default, and Go's error message. An image that the default mode cannot hold keeps its own.
     """
-    *options, mode, error = arguments
+    _, *geometry, mode, is_default_mode, error = arguments
     loads_truncated = getattr(sys.modules.get("PIL.ImageFile"), "LOAD_TRUNCATED_IMAGES", False)
     if not loads_truncated and bytes(data[:4]).startswith((b"\xff\xd8", b"\x89PNG")):
         raise OSError(f"{where}: {error}")
     try:
-        stored_mode = image_decoding.open_image(data, where).mode
-        if stored_mode.startswith(("I", "F")):
-            raise OSError(f"Pillow would clip the values of this image, whose mode is {stored_mode}.")
-        image = image_from_file(data, where, *options).convert(mode)
+        if image_decoding.is_unsupported_tiff(data) or image_decoding.open_image(data, where).mode[0] in "IF":
+            if is_default_mode:
+                return image_from_file(data, where, False, *geometry)
+            raise OSError(f"Pillow cannot convert this image to {mode} without losing values.")
+        image = image_from_file(data, where, mode == "RGB", *geometry).convert(mode)
     except OSError as pillow_error:
         raise OSError(f"{where}: {error}") from pillow_error
     image.info = {}  # like the images that Go decodes

@@ -58,7 +58,8 @@ class Images:
         scale, ratio: The ranges for a random crop's fraction of the area and its aspect ratio (width / height).
         interpolation: "bilinear" (the default), "bicubic" or "nearest".
         mode: "rgb", "rgba", "gray", or "labels" for segmentation masks, which get the same crop and flip as their
-            image. By default, batches are RGB, and a transform receives images in their original mode.
+            image. By default, batches are RGB, and a transform receives images in their original mode. A grayscale or
+            palette column with a name such as "mask" is read as labels.
         layout: "hwc" (channels last) or "chw" (channels first).
         dtype: "uint8" (the default), "uint16", "float32", "float16" or "bfloat16". Floats range from 0 to 1.
             Labels default to int64, and images that are stored as arrays keep their dtype.

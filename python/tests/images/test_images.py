@@ -369,18 +369,21 @@ def test_cropping_warns_if_rows_contain_coordinates(tmp_path, fields, name, opti
                 if isinstance(value, list)
             }
         )
-    messages = first_batch_and_warnings(path, TRAINING, **options)[1]
-    if name:
-        assert len(messages) == 1 and f'"{name}" appears to contain masks or coordinates' in messages[0]
+    if name in ("objects.bbox", "objects.xmin", "bbox"):
+        with pytest.raises(OSError, match=f'"{name}" contains coordinates'):
+            first_batch_and_warnings(path, TRAINING, **options)
+    elif name:
+        [message] = first_batch_and_warnings(path, TRAINING, **options)[1]
+        assert f'"{name}" appears to contain masks or coordinates' in message
     else:
-        assert messages == []
+        assert first_batch_and_warnings(path, TRAINING, **options)[1] == []
     assert first_batch_and_warnings(path, None, **options)[1] == []
 
 
-def test_bounding_box_warning_fires_after_rows_without_boxes(tmp_path):
+def test_bounding_boxes_are_found_after_rows_without_boxes(tmp_path):
     objects = [[]] * 5 + [[{"name": "cat", "bbox": [1, 2, 3, 4]}]]
     path = write_media_folder(tmp_path, *({"file_name": encode_gradient(8, 6), "objects": each} for each in objects))
-    with pytest.warns(UserWarning, match="objects.bbox"):
+    with pytest.raises(OSError, match="objects.bbox"):
         Dataset(path, images=TRAINING)[5]
 
 
@@ -404,16 +407,16 @@ def test_mean_and_std_on_0_to_255_scale_warn(tmp_path):
         first_batch(path, Images(dtype="float32", mean=(124, 116, 104), std=(58, 57, 57)))
 
 
-@pytest.mark.parametrize("other", [b"no image at all", b"P5 1 1 65535 \x12\x34"], ids=["unknown", "16 bits"])
-def test_transform_gets_an_image_that_only_pillow_reads(tmp_path, other):
+def test_transform_gets_an_image_that_only_pillow_reads(tmp_path):
     file = encode_image(random_image(5, 8, 3), "PCX")
     (tmp_path / "cat").mkdir()
-    for name, content in {"0.jpg": file, "1.jpg": other}.items():
+    for name, content in {"0.jpg": file, "1.jpg": b"P5 1 1 65535 \x12\x34", "2.jpg": b"no image at all"}.items():
         (tmp_path / "cat" / name).write_bytes(content)
     loader = Loader(
         tmp_path, 1, shuffle=False, num_workers=0, transform=lambda row: {"pixels": numpy.array(row["image"])}
     )
     batches = iter(loader)
     assert numpy.array_equal(next(batches)["pixels"][0], numpy.asarray(Image.open(io.BytesIO(file))))
-    with pytest.raises(OSError, match="1.jpg.*convert the .* to PNG"):
+    assert next(batches)["pixels"].tolist() == [[[0x1234]]]
+    with pytest.raises(OSError, match="2.jpg.*convert the .* to PNG"):
         next(batches)

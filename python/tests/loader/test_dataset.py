@@ -85,10 +85,9 @@ def test_truncated_image_raises_unless_skip_bad_is_set(photos):
 
 
 @pytest.mark.parametrize("side", [4, 1100])
-def test_clipped_image_warns(photos, side):
+def test_16_bit_image_keeps_its_values(photos, side):
     Image.fromarray(numpy.full((side, side), 300, "uint16")).save(photos / "dog" / "9.png")
-    with pytest.warns(UserWarning, match="16.bit"):
-        assert Dataset(photos)[-1]["image"].mode == "RGB"
+    assert Dataset(photos)[-1]["image"].getpixel((0, 0)) == 300
 
 
 def test_nested_lists_keep_nan_and_infinity(tmp_path):

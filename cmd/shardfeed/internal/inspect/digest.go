@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/sha256"
 	"encoding/hex"
+	"errors"
 	"fmt"
 	"hash"
 	"image"
@@ -11,6 +12,7 @@ import (
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/cli"
 	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/input"
+	"github.com/shardfeed/shardfeed/internal/rows/imagekind"
 	"github.com/shardfeed/shardfeed/shards"
 	"github.com/shardfeed/shardfeed/shards/images"
 )
@@ -71,7 +73,7 @@ func hashColumn(h hash.Hash, c batch.Column, kind string, wrapErr func(row int, 
 }
 
 // decodeRGB decodes an image file to RGB pixels. Like the Hugging Face datasets library, it applies the EXIF
-// orientation.
+// orientation. The pixels have 8 bits per channel, or 16 if they would otherwise be clipped.
 func decodeRGB(file []byte) (pixels []byte, size image.Point, err error) {
 	d := images.Decoder{Upright: true}
 	if size, err = d.Size(file); err != nil {
@@ -79,5 +81,9 @@ func decodeRGB(file []byte) (pixels []byte, size image.Point, err error) {
 	}
 	d.Width, d.Height = size.X, size.Y
 	pixels = make([]byte, 3*size.X*size.Y)
-	return pixels, size, d.Decode(pixels, file, 0, 0)
+	if err = d.Decode(pixels, file, 0, 0); errors.Is(err, imagekind.ErrWouldClip) {
+		d.Type, pixels = batch.Uint16, make([]byte, 2*len(pixels))
+		err = d.Decode(pixels, file, 0, 0)
+	}
+	return pixels, size, err
 }

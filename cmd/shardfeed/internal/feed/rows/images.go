@@ -6,11 +6,11 @@ import (
 	"image"
 	"slices"
 	"strings"
-	"sync"
 	"time"
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/base/fault"
+	"github.com/shardfeed/shardfeed/internal/rows/imagekind"
 	"github.com/shardfeed/shardfeed/internal/value"
 	"github.com/shardfeed/shardfeed/shards/images"
 )
@@ -28,19 +28,24 @@ func has8Bits(file []byte) bool {
 	return isJPEG(file) || isPNG(file) && len(file) > 24 && file[24] <= 8
 }
 
-// initDecoders creates the per-column image decoders. Each decoder warns at most once about a lossy pixel conversion.
+func isTIFF(file []byte) bool {
+	return bytes.HasPrefix(file, []byte("II")) || bytes.HasPrefix(file, []byte("MM"))
+}
+
+// wouldClip reports whether file has values that a conversion to 8-bit RGB would clip.
+func wouldClip(file []byte) bool {
+	if has8Bits(file) || !imagekind.IsGray16(file) {
+		return false
+	}
+	return errors.Is(onePixelDecoder.Decode(make([]byte, 3), file, 0, 0), imagekind.ErrWouldClip)
+}
+
+// initDecoders creates the per-column image decoders, and finds the columns that may contain masks.
 func (r *Reader) initDecoders() (err error) {
 	r.decoders, err = r.cfg.Images.Decoders(r.cfg.Seed, r.Columns())
+	r.namedMasks = map[string]bool{}
 	for name, d := range r.decoders {
-		var once sync.Once
-		if r.cfg.Warn != nil {
-			d.Warn = func(loss string) {
-				once.Do(func() {
-					r.cfg.Warn(loss + "; to preserve the original pixel values, set Images.Type to uint16 or float32 in Config.Images")
-				})
-			}
-		}
-		r.decoders[name] = d
+		r.namedMasks[name] = d.Mode == "" && imagekind.NamesMask(name)
 	}
 	return err
 }
@@ -63,7 +68,7 @@ func (e *encoder) writeImageOrValue(v []byte, path valuePath) error {
 	isImage := tag == value.Image || tag == value.Photo || hasOptions && tag == value.Bytes
 	if isImage {
 		rgb := tag == value.Photo || isJPEG(file)
-		if slices.Contains(e.undecodedColumns, path.column) {
+		if slices.Contains(e.undecodedColumns, path.column) && !e.isMask(file) {
 			return e.writeUndecodedImage(file, path.column, rgb)
 		}
 		return e.writeImage(file, path.column, rgb)
@@ -73,6 +78,22 @@ func (e *encoder) writeImageOrValue(v []byte, path valuePath) error {
 	}
 	_, err := e.writeValue(v, path)
 	return err
+}
+
+// isMask reports whether file, an image of the current column, is a segmentation mask although no mode says so.
+func (e *encoder) isMask(file []byte) bool {
+	return e.namedMasks[e.decoder.Column] && imagekind.HasOneChannel(file)
+}
+
+// keepLabels changes e.decoder so that it keeps the values of a mask. The mask becomes an array of labels if the
+// options ask for arrays. Otherwise it keeps its color mode, and Pillow resizes it without interpolation.
+func (e *encoder) keepLabels() {
+	d := &e.decoder
+	d.Interpolation, d.Augment = "", nil
+	if d.Planar || d.Type.Size() > 1 {
+		d.Mode, d.Planar, d.Mean, d.Std = images.Labels, false, nil, nil
+		d.Type = imagekind.LabelType(e.cfg.Images.Columns[d.Column].Type)
+	}
 }
 
 // pillowModes maps color modes to their Pillow names. The length of each name equals the number of channels.
@@ -87,9 +108,17 @@ func (e *encoder) writeImage(file []byte, column string, rgb bool) error {
 			"call save_to_disk to embed the images")
 	}
 	e.decoder.Frame = e.frames.Of(e.decoder.Column, file)
+	if e.isMask(file) {
+		defer func(original images.Decoder) { e.decoder = original }(e.decoder) // the column may have more images
+		e.keepLabels()
+		rgb = rgb && e.decoder.Height == 0
+	}
 	d := e.decoder
 	if d.Mode == images.Labels || d.Planar || d.Type.Size() > 1 {
 		return e.writeImageArray(batch.Ragged(d.Column, [][]byte{file}))
+	}
+	if rgb && d.Mode == "" && wouldClip(file) {
+		rgb = false
 	}
 	keepsMode := d.Mode == "" || d.Mode == images.RGB && isJPEG(file)
 	isUnchanged := keepsMode && d.Height == 0 && d.Flip == nil && len(d.Augment) == 0
@@ -97,7 +126,7 @@ func (e *encoder) writeImage(file []byte, column string, rgb bool) error {
 		if (e.Keep == KeepAll || e.Keep == KeepSource) && e.tryWriteOriginal(file, column, rgb) {
 			return nil
 		}
-		if e.Keep == KeepFiles {
+		if e.Keep == KeepFiles && !mayHaveOtherMode(file) {
 			copy(e.beginAttachment("remembered", len(file)), file)
 			e.writeBool(rgb)
 			defer e.endObject()
@@ -142,18 +171,29 @@ func (e *encoder) writeImage(file []byte, column string, rgb bool) error {
 	return e.writeRejectedImage(file, column, mode, err)
 }
 
+// mayHaveOtherMode reports whether Python may decode file in its own mode, or leave it as bytes, even in a column that
+// is converted to RGB. This is the case for the files with more than 8 bits that Go cannot read.
+func mayHaveOtherMode(file []byte) bool {
+	if !isTIFF(file) && !bytes.HasPrefix(file, []byte("P5")) {
+		return false
+	}
+	_, err := images.Decoder{}.Size(file)
+	return err != nil
+}
+
 // writeRejectedImage encodes an image file that Go failed to decode, together with decodeErr. Python tries Pillow,
 // and otherwise raises the error; see decode_rejected_image. If falling back to Pillow is not
 // possible, writeRejectedImage returns decodeErr.
 func (e *encoder) writeRejectedImage(file []byte, column, mode string, decodeErr error) error {
-	wouldClip := isPNG(file) && !has8Bits(file)
-	if wouldClip || len(e.decoder.Augment) > 0 || errors.Is(decodeErr, fault.ErrNoLibrary) {
+	mayClip := isPNG(file) && !has8Bits(file) || errors.Is(decodeErr, imagekind.ErrWouldClip)
+	if mayClip || len(e.decoder.Augment) > 0 || errors.Is(decodeErr, fault.ErrNoLibrary) {
 		return decodeErr
 	}
 	if e.beginImageFile("rejected", file, column, mode == "RGB") != nil {
 		return decodeErr
 	}
 	e.writeString(mode)
+	e.writeBool(e.decoder.Mode == "")
 	e.writeString(strings.ToValidUTF8(decodeErr.Error(), "?"))
 	e.endObject()
 	return nil

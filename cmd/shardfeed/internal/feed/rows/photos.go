@@ -7,6 +7,7 @@ import (
 	"image"
 
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/rows/imagekind"
 	"github.com/shardfeed/shardfeed/pipeline"
 	"github.com/shardfeed/shardfeed/shards/images"
 )
@@ -67,6 +68,9 @@ func (e *encoder) canDefer(d images.Decoder, file []byte, mode string) bool {
 // tryDeferJPEG encodes an image as its JPEG file plus the parameters of d, so that it can be decoded later. It writes
 // nothing and returns false if the image must be decoded now.
 func (e *encoder) tryDeferJPEG(d images.Decoder, file []byte, mode string) bool {
+	if e.followsImage(d.Column) {
+		return false
+	}
 	if !isJPEG(file) || len(d.Augment) > 0 || !e.canDefer(d, file, mode) {
 		return false
 	}
@@ -88,6 +92,12 @@ func (e *encoder) tryDeferJPEG(d images.Decoder, file []byte, mode string) bool 
 	e.writeIntTuple(d.Width, d.Height)
 	e.endObject()
 	return true
+}
+
+// followsImage reports whether column may take its geometry from another column's options, which a decodeSpec lacks.
+func (e *encoder) followsImage(column string) bool {
+	_, hasOwnOptions := e.cfg.Images.Columns[column]
+	return len(e.cfg.Images.Columns) > 0 && !hasOwnOptions && imagekind.NamesMask(column)
 }
 
 // DecodeDeferredJPEG decodes an image that Encode or RowsWithDeferredJPEGs left undecoded, and writes the pixels to

@@ -38,7 +38,7 @@
 //	array      decoded by Go; for masks, and for layouts or types that Pillow cannot represent
 //	file       decoded by Pillow, because the image keeps its color mode or is very large
 //	jpeg       decoded by Pillow, because a library that Go needs is not installed
-//	rejected   Go failed to decode it; Pillow tries if LOAD_TRUNCATED_IMAGES is set
+//	rejected   Go failed to decode it, so Pillow tries; for JPEG and PNG, only if LOAD_TRUNCATED_IMAGES is set
 //	original   the stored file, which shardfeed.write can copy without decoding it
 //	held       like original, but the file stays in Go until Python requests it (held.go)
 //	released   like original, plus the dimensions of a small RGB image; for KeepAll
@@ -61,6 +61,7 @@ import (
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/base/fault"
+	"github.com/shardfeed/shardfeed/internal/rows/imagekind"
 	"github.com/shardfeed/shardfeed/internal/value"
 	"github.com/shardfeed/shardfeed/pipeline"
 	"github.com/shardfeed/shardfeed/shards"
@@ -93,6 +94,7 @@ type Reader struct {
 	changes     value.Changes
 	keys        []rowKey
 	decoders    map[string]images.Decoder // keyed by column name
+	namedMasks  map[string]bool           // the columns without a mode whose names say that they are masks
 	decodeNanos atomic.Int64              // total time spent decoding images
 }
 
@@ -214,7 +216,9 @@ func (e *encoder) writeRows(ctx context.Context) ([]int, error) {
 		if ctx.Err() != nil {
 			return nil, context.Cause(ctx)
 		}
-		e.writeRow()
+		if err := e.writeRow(); err != nil {
+			return nil, err
+		}
 		offsets = append(offsets, len(e.pickle))
 		if e.rowIndex == 0 { // the remaining rows are probably of similar size
 			e.reserve(n)
@@ -281,10 +285,14 @@ func (e *encoder) describeLocation(column string) string {
 }
 
 // writeRow pickles the current row. If the row cannot be encoded, it pickles an error for Python to raise instead.
-func (e *encoder) writeRow() {
+// It returns only the errors for which the options are at fault, because Python must not skip those as bad rows.
+func (e *encoder) writeRow() error {
 	e.writeOp(opFrame, 0, 0, 0, 0, 0, 0, 0, 0)
 	begin, attached := len(e.pickle), len(e.attachments)
-	if err := e.writeRowDict(); err != nil {
+	e.frames = pipeline.Frames{}
+	if err := e.writeRowDict(); e.frames.Err() != nil || errors.Is(err, imagekind.ErrWouldClip) {
+		return err
+	} else if err != nil {
 		e.pickle, e.attachments = e.pickle[:begin], e.attachments[:attached]
 		e.beginObject("error")
 		e.writeString(strings.ToValidUTF8(err.Error(), "?"))
@@ -293,13 +301,16 @@ func (e *encoder) writeRow() {
 	}
 	e.writeOp(opStop)
 	binary.LittleEndian.PutUint64(e.pickle[begin-8:], uint64(len(e.pickle)-begin))
+	return nil
 }
 
 func (e *encoder) writeRowDict() error {
 	if e.batch.Samples[e.rowIndex] != e.sample() { // the sample was bad and has been replaced; Options.Skipped reports why
 		return fmt.Errorf("dataset row %d cannot be read and was skipped", e.sample())
 	}
-	e.frames = e.Frames(e.batch, e.rowIndex)
+	if e.frames = e.Frames(e.batch, e.rowIndex); e.frames.Err() != nil {
+		return e.frames.Err()
+	}
 	e.writeOp(opMark)
 	for _, k := range e.keys {
 		if err := e.writeEntry(k); err != nil {
