@@ -86,7 +86,7 @@ func (o Options) checkColumnType(c shards.Column) error {
 	isFlatList := c.Kind == "number" && len(c.Shape) == 1
 	if isMask && isFlatList {
 		return fmt.Errorf("pipeline: the segmentation masks in column %v are flat lists with no height or width; "+
-			"store them as nested lists or PNG files instead of as a fixed_shape_tensor", c.Field)
+			"store them as nested lists or PNG files", c.Field)
 	}
 	mayHaveFiles := mayHaveImages(c) || c.Kind == "binary"
 	hasArrays := len(c.Shape) > 1 || c.Kind == "json"
