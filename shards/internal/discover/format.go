@@ -67,7 +67,7 @@ const textAdvice = `to read a table, set Options.Format to "csv"; ` +
 // headerless audio, such as WikiText's wiki.train.raw. Otherwise it returns f.
 func recognizeText(ctx context.Context, f *format.Format, files []source.File) *format.Format {
 	isRaw := f.Folder && !slices.ContainsFunc(files, func(file source.File) bool { return format.Ext(file.Name) != ".raw" })
-	if !isRaw && f != text.Format {
+	if !isRaw && !f.Unparsed {
 		return f
 	}
 	head, err := format.Head(ctx, files[0])
