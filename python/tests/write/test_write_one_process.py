@@ -15,11 +15,14 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from stores import S3Bucket, s3  # noqa: F401
 
 import shardfeed
 from shardfeed import Dataset, Stream
 
 pytestmark = pytest.mark.filterwarnings("error::UserWarning", "ignore:.*runs the transform in one process")
+
+# ruff: noqa: F811
 
 Row = dict[str, Any]
 Transform = Callable[[Row], Any]
@@ -215,3 +218,36 @@ def test_corrected_label_file_is_noticed(tmp_path: Path, in_parts: bool) -> None
         put_labels(2995)
         write(None)
         assert read_column(tmp_path / "out", "label") == [int(n == 2995) for n in range(ROWS)]
+
+
+@pytest.mark.parametrize("kind", ["list", "iterator"])
+def test_edit_of_rows_that_were_not_uploaded_resumes(tmp_path: Path, s3: S3Bucket, kind: str) -> None:
+    def write(transform: Transform) -> None:
+        source = make_source(tmp_path, kind)
+        shardfeed.write(f"{s3.url}/out", source, transform=transform, resume=True, rows_per_shard=1000, num_workers=0)
+
+    with pytest.raises(KeyError, match="late"):
+        write(make_edit(fails_at=2900))
+    with pytest.raises(ValueError, match=CHANGED):
+        write(make_edit(1400))
+    write(make_edit(2500))
+    assert Dataset(f"{s3.url}/out").column("n").tolist() == [-n if n == 2500 else n for n in range(ROWS)]
+
+
+def test_state_is_restored_in_object_storage(tmp_path: Path, s3: S3Bucket, monkeypatch: pytest.MonkeyPatch) -> None:
+    def write() -> None:
+        source, transform = make_source(tmp_path, "list"), make_deduplicator(lambda n: n // 100 % 25)
+        shardfeed.write(f"{s3.url}/out", source, transform=transform, resume=True, rows_per_shard=10)
+
+    monkeypatch.setenv("FAIL_AT", "2300")
+    with pytest.raises(KeyError, match="late"):
+        write()
+    monkeypatch.delenv("FAIL_AT")
+    write()
+    assert Dataset(f"{s3.url}/out").column("n").tolist() == list(range(0, 2500, 100))
+
+
+def test_state_that_shows_late_replaces_uploaded_rows(tmp_path: Path, s3: S3Bucket) -> None:
+    source, transform = make_source(tmp_path, "list"), make_deduplicator(lambda n: n // 1000)
+    shardfeed.write(f"{s3.url}/out", source, transform=transform, rows_per_shard=1)
+    assert Dataset(f"{s3.url}/out").column("n").tolist() == [0, 1000, 2000]
