@@ -11,7 +11,6 @@ import pytest
 import shardfeed
 from shardfeed import Dataset, Loader, Stream
 from support.random_seeds import seeds
-from support.warned import warns_once
 
 pa = pytest.importorskip("pyarrow")
 pq = pytest.importorskip("pyarrow.parquet")
