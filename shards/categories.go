@@ -34,6 +34,9 @@ func (t trainingSplit) categories(path string, found *discover.Found, opts Optio
 	if err != nil {
 		return nil, t.reportUnknownCodes(path, err, opts)
 	}
+	for _, reason := range open.corrections.list() { // other training rows may mean other codes
+		format.NoteCorrection(opts.Context, reason)
+	}
 	if t.isNewlyFound {
 		noteChangedCodes(path, found, inherited, open.Columns, opts)
 	}
@@ -87,7 +90,7 @@ func readCategories(path string, found *discover.Found, open, opts Options) (map
 // noteChangedCodes records a correction if the dataset at path, whose columns v0.12.0 coded on its own, gets other codes
 // from inherited.
 func noteChangedCodes(path string, found *discover.Found, inherited map[string][]string, columns []string, opts Options) {
-	open := opts.forPreview().withDefaults()
+	open := opts.forPreview(found).withDefaults()
 	open.Columns = columns
 	own, _ := readCategories(path, found, open, opts) // opening the dataset itself reports the error
 	for column, names := range own {

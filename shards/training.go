@@ -94,7 +94,7 @@ func (o *Options) inheritFromTrainingSplit(path string, found *discover.Found, m
 func findTrainingSplit(path string, found *discover.Found, opts Options) (train trainingSplit, err error) {
 	var paths []string
 	var numWholeWords int
-	base := opts.forPreview()
+	base := opts.forPreview(found)
 	switch opts.Split {
 	case "train":
 	case "", discover.EveryFile:
@@ -130,7 +130,7 @@ func findTrainingSplit(path string, found *discover.Found, opts Options) (train 
 }
 
 func isNonEmptyFile(path string) bool {
-	info, err := os.Stat(path)
+	info, err := os.Stat(path) // discovery has already reported a storage failure
 	return err == nil && info.Mode().IsRegular() && info.Size() > 0
 }
 
@@ -142,8 +142,11 @@ func (t *trainingSplit) release() {
 	}
 }
 
-// forPreview returns options that read all columns of the same files without warnings.
-func (o Options) forPreview() Options {
+// forPreview returns options that read all columns of files like found, under the same names and without warnings.
+func (o Options) forPreview(found *discover.Found) Options {
+	if o.hasUntrimmedColumnName() {
+		o.CSV = o.cacheOptionsFor(found).Format.CSV
+	}
 	o.Warn, o.Skipped, o.Unread = func(string) {}, nil, nil
 	o.Columns, o.Matrices = nil, nil
 	o.Fill, o.FillText, o.Pad, o.MaxLength = nil, nil, nil, 0
@@ -170,7 +173,7 @@ func findDespiteDoubts(path string, opts *Options) (*discover.Found, error) {
 // previewFiles looks at up to maxFiles of the files that were found at path, regardless of what the cache contains. If
 // columns is not nil, it reads the first values of those columns even from files that have a schema.
 func previewFiles(path string, found *discover.Found, opts Options, maxFiles int, columns []string) (scan.Preview, error) {
-	opts = opts.forPreview().withDefaults()
+	opts = opts.forPreview(found).withDefaults()
 	opts.Columns, opts.Types, opts.Categories, opts.Whole = columns, nil, nil, false
 	stream, err := openScanStream(redact.Path(path), found, opts, scan.Config{NoHead: true})
 	if err != nil {

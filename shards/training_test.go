@@ -107,6 +107,8 @@ func TestHeldOutSplitFollowsTrainingSplit(t *testing.T) {
 			opts: shards.Options{Matrices: matrix}, want: "[1 2]"},
 		{name: "matrix with another column", files: []string{"train.csv", "a,b\n1,2\n", "test.csv", "id,a,b\n9,1,2\n"}, path: "test.csv",
 			opts: shards.Options{Matrices: matrix}, wantErr: "Options.Matrices"},
+		{name: "names with spaces", files: []string{"train.csv", "a, b, y\n1,2,0\n", "test.csv", "a, b, y\n1,2,0\n"},
+			opts: shards.Options{Columns: []string{" y"}, Matrices: matrix}, want: "[1 2]"},
 		{name: "listed matrix", files: []string{"train.csv", "a,b\n1,2\n", "test.csv", "id,a,b\n9,1,2\n"},
 			opts: shards.Options{Matrices: map[string][]string{"x": {"a", "b"}}}, want: "[1 2]"},
 	} {
