@@ -37,7 +37,6 @@ type trainingSplit struct {
 type inheritance struct {
 	categories map[string][]string
 	widenings  format.Widenings
-	csvTexts   []string        // the columns of widenings whose CSV cells are read as text
 	types      *typeComparison // nil unless the types were compared
 	matrix     *trainingMatrix // nil unless a matrix has automatically selected columns
 }

@@ -86,6 +86,7 @@ func TestHeldOutSplitFollowsTrainingSplit(t *testing.T) {
 		{name: "CSV numbers become text", files: []string{"train.csv", isbns, "test.csv", "n,item\n1,1.50\n"}, want: `"1.50"`},
 		{name: "sibling file", files: []string{"trainset.csv", isbns, "testset.csv", numbers}, path: "testset.csv", want: `"178"`},
 		{name: "text in a later training file", files: []string{"train/0.csv", numbers, "train/1.csv", isbns, "test/0.csv", numbers}, want: `"178"`},
+		{name: "file without the column", files: []string{"train/0.csv", isbns, "test/0.csv", numbers, "test/1.csv", "n\n2\n"}, want: `"178"`},
 		{name: "JSON integers become text", files: []string{"train.jsonl", `{"id":"a"}`, "test.jsonl", `{"id":-12}`}, want: `"-12"`},
 		{name: "JSON floats have no unique text", files: []string{"train.jsonl", `{"id":"a"}`, "test.jsonl", `{"id":1.5}`}, wantErr: "training split"},
 		{name: "text against numbers", files: []string{"train.csv", numbers, "test.csv", isbns}, wantErr: "training split"},

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"strings"
 
 	"github.com/shardfeed/shardfeed/internal/base/fault"
 	"github.com/shardfeed/shardfeed/internal/remote/redact"
@@ -13,13 +12,11 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
 	"github.com/shardfeed/shardfeed/shards/internal/scan"
-	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
 // typeComparison compares the column types of a held-out split with those of its training split.
 type typeComparison struct {
 	path    string // of the held-out split, for messages
-	found   *discover.Found
 	isCSV   bool
 	mayFail bool                     // see trainingSplit.isSameTable
 	trained map[string]format.Column // the training split's types of the columns that are compared
@@ -40,7 +37,7 @@ func (o *Options) inheritTypes(path string, found *discover.Found, train trainin
 		fault.WarnIfUnchecked(o.Warn, "whether the splits have the same column types", err)
 		return nil
 	}
-	c := &typeComparison{path: redact.Path(path), found: found, trained: map[string]format.Column{}}
+	c := &typeComparison{path: redact.Path(path), trained: map[string]format.Column{}}
 	c.isCSV = found.Format != nil && found.Format.Name == "csv"
 	c.mayFail = train.isSameTable(columnNames(own.Types), columnNames(preview.Types))
 	wanted := o.cacheOptions().FormatOptions(&format.Format{}).Wanted
@@ -96,9 +93,6 @@ func (o *Options) widenTypes(types []format.Column, mode openMode) (hasChanged b
 			o.inherited.widenings = format.Widenings{}
 		}
 		o.inherited.widenings[name], hasChanged = widening, true
-		if widening.Text && c.isCSV && !isPartitionColumn(c.found, name) {
-			o.inherited.csvTexts = append(o.inherited.csvTexts, name)
-		}
 		if widening.Fault == "" {
 			format.NoteCorrection(o.Context, "a column now has the type or time unit that it has in the training split")
 		}
@@ -147,9 +141,4 @@ func (c *typeComparison) compareColumn(own, trained format.Column) format.Wideni
 	}
 	const text = "%s: column %q has the type %v, but %v in the first files of the training split; %s; to skip the column, omit it from Options.Columns"
 	return format.Widening{Fault: fmt.Sprintf(text, c.path, own.Name, own, trained, advice)}
-}
-
-// isPartitionColumn reports whether the values of the named column come from directory names.
-func isPartitionColumn(found *discover.Found, name string) bool {
-	return slices.ContainsFunc(found.Files, func(f source.File) bool { return strings.Contains("/"+f.Name, "/"+name+"=") })
 }

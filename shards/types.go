@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 
 	"github.com/shardfeed/shardfeed/internal/remote/redact"
 	"github.com/shardfeed/shardfeed/shards/internal/cache"
@@ -12,6 +13,7 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/mapped"
 	"github.com/shardfeed/shardfeed/shards/internal/retype"
 	"github.com/shardfeed/shardfeed/shards/internal/schema"
+	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
 // openReader opens the dataset. A held-out split follows its training split, which sets opts.inherited.
@@ -126,9 +128,6 @@ func retypedCacheOptions(found *discover.Found, opts Options, r retype.Options) 
 			delete(o.Format.Types, name)
 		}
 	}
-	for _, name := range opts.inherited.csvTexts {
-		o.Format.Types[name] = "string"
-	}
 	return o
 }
 
@@ -142,4 +141,9 @@ func checkShards(path string, found *discover.Found, opts Options) error {
 		return err
 	}
 	return rows.Close()
+}
+
+// isPartitionColumn reports whether the values of the named column come from directory names.
+func isPartitionColumn(found *discover.Found, name string) bool {
+	return slices.ContainsFunc(found.Files, func(f source.File) bool { return strings.Contains("/"+f.Name, "/"+name+"=") })
 }

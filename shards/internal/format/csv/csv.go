@@ -121,11 +121,12 @@ func (h fileHead) looksLikeProse(separator byte) bool {
 
 // dataset holds the settings and state shared by all CSV files of a dataset.
 type dataset struct {
-	mode   format.Mode
-	wanted format.Wanted
-	opts   *options
-	types  map[string]columnType // the parsed Options.Types
-	hashes format.Hashes
+	mode      format.Mode
+	wanted    format.Wanted
+	opts      *options
+	types     map[string]columnType // the parsed Options.Types
+	hashes    format.Hashes
+	widenings format.Widenings
 
 	hasExplicitFormat bool // whether Options.Format is set
 
@@ -172,6 +173,12 @@ func open(ctx context.Context, set *format.Set) ([]format.Part, error) {
 				column, name, strings.Join(fieldTypeNames[typeBool:typeUint], ", "))
 		}
 		s.types[column] = columnType{typ: t, allowed: t.allowedTraits()}
+	}
+	s.widenings = set.Widenings
+	for column, widening := range set.Widenings {
+		if widening.Text { // cells keep their spelling, as in the training split
+			s.types[column] = columnType{typ: typeText, allowed: typeText.allowedTraits()}
+		}
 	}
 	for column := range set.Hashes {
 		s.types[column] = columnType{typ: typeText, allowed: typeText.allowedTraits()}
@@ -271,7 +278,8 @@ func (f *file) inferTypes(ctx context.Context, limit int) (map[string]columnType
 	}
 	for _, name := range slices.Sorted(maps.Keys(f.set.types)) {
 		// For a stream, Options.Types may declare columns of later files. A hashed column may come from a directory's name.
-		if _, ok := types[name]; !ok && !f.set.mode.Streamed && f.set.hashes[name] == 0 {
+		mayBeMissing := f.set.hashes[name] > 0 || f.set.widenings[name].Text
+		if _, ok := types[name]; !ok && !f.set.mode.Streamed && !mayBeMissing {
 			return nil, f.Err(fault.Optionf("Options.Types specifies column %q, but the file has no such column", name))
 		}
 	}
