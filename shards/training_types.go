@@ -44,6 +44,11 @@ func (o *Options) inheritTypes(path string, found *discover.Found, train trainin
 	for _, column := range preview.Types {
 		_, isCategorical := o.Categories[column.Name]
 		isEmpty := train.found.Format != nil && train.found.Format.Uncounted && !preview.Filled[column.Name]
+		if isCategorical || o.Types[column.Name] == "category" {
+			if err := c.checkCategoryUnit(column, own.Types); err != nil {
+				return err
+			}
+		}
 		if wanted.Has(column.Name) && o.Types[column.Name] == "" && !isCategorical && !isEmpty {
 			c.trained[column.Name] = column
 		}
@@ -70,6 +75,17 @@ func (o *Options) inheritTypes(path string, found *discover.Found, train trainin
 	}
 	_, err = o.widenTypes(own.Types, mode)
 	return err
+}
+
+// checkCategoryUnit returns an error if trained, a categorical column of times, has another unit among the held-out
+// split's types. The name of such a category is a count of the file's unit, so one instant would get two codes.
+func (c *typeComparison) checkCategoryUnit(trained format.Column, types []format.Column) error {
+	i := slices.IndexFunc(types, func(own format.Column) bool { return own.Name == trained.Name && own.Unit != 0 })
+	if i < 0 || trained.Unit == 0 || trained.Unit == types[i].Unit || !c.mayFail {
+		return nil
+	}
+	return fault.Optionf("shards: %s: column %q has the type %v, but %v in the first files of the training split, so one time "+
+		"would get two categories; write it with the same time unit in all splits", c.path, trained.Name, types[i], trained)
 }
 
 // widenTypes adds the conversions that a held-out split with the given types needs to o.inherited, and reports whether

@@ -128,3 +128,17 @@ def test_stream_asks_for_the_type_of_a_column_that_turns_into_text(folder):
         with pytest.raises((OSError, ValueError), match='"code".*types'):
             stream(folder, 3, **options)
     assert [row["code"] for row in stream(folder, 3, types={"code": "string"})] == ["12", "12", "A7"]
+
+
+@pytest.mark.parametrize(("second", "split"), [("train/1", "train"), ("test/0", "test")])
+def test_categories_of_times_need_one_unit(folder, second, split):
+    def write(name, unit):
+        (folder / name).parent.mkdir(exist_ok=True)
+        pd.DataFrame({"time": pd.to_datetime(["2024-03-01"]).as_unit(unit)}).to_parquet(folder / f"{name}.parquet")
+
+    write("train/0", "ns")
+    write(second, "us")
+    with pytest.raises((OSError, ValueError), match="two categories.*same time unit"):
+        read(folder, split=split, types={"time": "category"})
+    write(second, "ns")
+    assert {row["time"] for row in read(folder, split=split, types={"time": "category"})} == {0}

@@ -71,6 +71,9 @@ func (s *scan) run(ctx context.Context) (err error) {
 		return err
 	}
 	if len(s.opts.Retype.Categories) > 0 {
+		if err := s.checkCategoryUnits(openCtx); err != nil {
+			return err
+		}
 		if s.meta.Categories, err = s.findCategories(openCtx, s.opts.Retype); err != nil {
 			return err
 		}
