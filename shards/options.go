@@ -227,7 +227,7 @@ func (o Options) discoverOptions() discover.Options {
 // and class names.
 func (o Options) cacheOptionsFor(found *discover.Found) cache.Options {
 	opts := o.cacheOptions()
-	opts.Counts = found.Counts
+	opts.Counts, opts.Format.PartitionTypes = found.Counts, found.PartitionTypes
 	opts.Format.Classes, opts.Format.EveryIndex = found.Classes, o.Split == discover.EveryFile
 	opts.Format.Required, opts.Format.Choice = found.Required, found.Choice
 	opts.Format.Members, opts.Format.ArraySplits = found.Members, found.ArraySplits

@@ -127,9 +127,6 @@ func (v *verifier) verifyParts(ctx context.Context, path string, parts []format.
 				if !c.IsAllNull() {
 					hasValues[c.Name] = true
 				}
-				if format.IsMisreadNote(c.Note) {
-					format.Warn(ctx, path+": "+c.Note)
-				}
 				if decodeImage != nil && c.Kind == ipcfile.Image {
 					r.images.Find(c.Name, first, c.Rows, func(row int) error {
 						if c.Null != nil && c.Null[row] {

@@ -2,6 +2,8 @@
 
 import gzip
 import io
+import warnings
+import copy
 import json
 import shutil
 
@@ -191,17 +193,28 @@ def test_loader_warns_if_given_a_list_of_data_file_paths(tmp_path):
 
 
 @pytest.mark.parametrize(
-    "kind, value, differs",
-    [("boolean", "false", True), ("string", "01", True), ("string", "a", False), ("long", "1", False)],
+    "kind, value, expected",
+    [
+        ("boolean", "false", False),
+        ("double", "1.5", 1.5),
+        ("string", "01", "01"),
+        ("string", "a", "a"),
+        ("long", "007", 7),
+        ("date", "2026-01-31", "2026-01-31"),
+    ],
 )
-def test_warns_if_delta_partition_type_differs_from_schema(tmp_path, kind, value, differs):
+def test_delta_partition_has_the_declared_type(tmp_path, kind, value, expected):
     name = f"part={value}/0.parquet"
     pq.write_table(pa.table({"id": [1]}), write_files(tmp_path, name) / name)
     schema = json.dumps({"fields": [{"name": "part", "type": kind}]})
     log = json.dumps({"metaData": {"schemaString": schema}}) + json.dumps({"add": {"path": name}})
     write_files(tmp_path, "_delta_log/0.json", content=log.encode())
-    with warns_once(f'"part" has type "{kind}"') if differs else does_not_warn():
-        assert len(Dataset(tmp_path)) == 1
+    with warns_once(f'"part" has type "{kind}"') if kind == "date" else does_not_warn():
+        data = Dataset(tmp_path)
+        assert repr(data[0]["part"]) == repr(expected)
+    with warnings.catch_warnings():
+        warnings.simplefilter("ignore")
+        assert repr(copy.deepcopy(data)[0]["part"]) == repr(expected)  # a copy does not read the log again
 
 
 @pytest.mark.parametrize("names, differs", [(["id", "label"], True), (["id"], True), (["id", "y", "z"], False)])

@@ -40,22 +40,6 @@ def make_index(command, folder):
     return index
 
 
-def assert_warns_everywhere(command, folder, count, phrase):
-    """Assert that every way of reading the folder warns, unless only the column id is selected."""
-    for path in folder, make_index(command, folder):
-        for _ in "empty cache", "filled cache":
-            with pytest.warns(UserWarning, match=phrase):
-                read(path)
-        with pytest.warns(UserWarning, match=phrase):
-            stream(path, count)
-        report = run(command, "verify", path)
-        assert phrase in report
-        assert "all good" not in report
-        with does_not_warn():
-            assert read(path, columns=["id"]) == [{"id": i} for i in range(count)]
-            assert stream(path, count, columns=["id"]) == [{"id": i} for i in range(count)]
-
-
 def assert_is_refused_everywhere(command, folder, count, phrase):
     """Assert that every way of reading the folder fails, unless only the column id is selected."""
     for options in {}, {"skip_bad": 9}:
@@ -197,13 +181,48 @@ def write_partitions(folder, ending, has_own_column=False):
 
 
 @pytest.mark.parametrize("ending", ["parquet", "csv", "jsonl"])
-def test_null_partition_warns_until_it_is_renamed(command, folder, ending):
+def test_null_partition_is_refused_until_it_is_renamed(command, folder, ending):
     write_partitions(folder, ending)
-    assert_warns_everywhere(command, folder, 3, "label=NULL is read as the text")
+    assert_is_refused_everywhere(command, folder, 3, "label=NULL does not match")
     renamed = (folder / "label=NULL").rename(folder / "label=__HIVE_DEFAULT_PARTITION__")
     assert_reads_quietly(command, folder, [{"id": i, "label": label} for i, label in enumerate([0, 1, None])])
     renamed.rename(folder / "label=%4EULL")
     assert_reads_quietly(command, folder, [{"id": i, "label": label} for i, label in [(2, "NULL"), (0, "0"), (1, "1")]])
+
+
+def write_directories(folder, column, values, ending="parquet"):
+    for i, value in enumerate(values):
+        (folder / f"{column}={value}").mkdir(parents=True)
+        if ending == "parquet":
+            pq.write_table(pa.table({"id": [i]}), folder / f"{column}={value}/0.parquet")
+        else:
+            (folder / f"{column}={value}/0.csv").write_text(f"id\n{i}\n")
+
+
+def test_null_partition_among_text_warns(folder):
+    write_directories(folder, "word", ["NULL", "VOID"])
+    with pytest.warns(UserWarning, match="word=NULL is read as the text"):
+        assert [row["word"] for row in read(folder)] == ["NULL", "VOID"]
+
+
+@pytest.mark.parametrize("ending", ["parquet", "csv"])
+@pytest.mark.parametrize(
+    ("column", "values", "kind"),
+    [("zip", ["02134", "10001"], str), ("month", ["01", "12"], int), ("doy", ["001", "365"], int)],
+)
+def test_partition_keeps_the_leading_zeros_of_ids(command, folder, ending, column, values, kind):
+    write_directories(folder, column, values, ending)
+    rows = [{"id": i, column: kind(value)} for i, value in enumerate(values)]
+    assert_reads_quietly(command, folder, rows)
+    index = make_index(command, folder)
+    assert read(index) == stream(index, 2) == rows
+
+
+def test_padded_partition_is_text_in_all_splits_unless_declared(folder):
+    write_directories(folder / "train", "zip", ["02134"])
+    write_directories(folder / "test", "zip", ["10001"])
+    assert read(folder, split="test") == [{"id": 0, "zip": "10001"}]
+    assert read(folder, split="train", types={"zip": "int64"}) == [{"id": 0, "zip": 2134}]
 
 
 def test_null_partition_is_quiet_if_the_files_have_the_column(command, folder):

@@ -59,6 +59,8 @@ type Found struct {
 	// LegacyRowHints tells the user how to get the rows that shardfeed's first release read from this path. It is
 	// empty unless those rows may differ from the current ones.
 	LegacyRowHints []string
+	// PartitionTypes holds the types of some Hive partition columns; see format.Options.
+	PartitionTypes map[string]string
 	// Snapshot lets a later search find the same files.
 	Snapshot []byte
 	// Index is set if the path refers to an index file. In that case, Snapshot is the only other field that is set.
@@ -264,6 +266,9 @@ func (s *search) findInConfig(ctx context.Context, c config, seen map[string]boo
 	}
 	if err := s.addMissingShards(&d); err != nil {
 		return nil, err
+	}
+	if !f.Folder {
+		d.PartitionTypes = s.partitionTypes(d.Files, c.files)
 	}
 	d.Counts = s.knownRowCounts(ctx, &d, f)
 	mayHaveMetadata := f.ZippedFolder || f.Folder && folder.HasMetadata(d.Files)

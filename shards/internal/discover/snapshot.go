@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"encoding/binary"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"os"
@@ -39,6 +40,8 @@ type snapshot struct {
 	// outdated contains the entries of the files that the logs of tables have excluded, after one byte that keeps it
 	// from being empty. It is nil if no log was applied.
 	outdated []byte
+	// declaredTypes contains the types that the logs of tables declare for partition columns.
+	declaredTypes map[string]string
 }
 
 // fingerprint contains the hashes used to detect whether a dataset's selected files have changed.
@@ -60,6 +63,7 @@ const (
 	streamFilesTag = "streamed"
 	requiredTag    = "required"
 	outdatedTag    = "outdated"
+	declaredTag    = "declared"
 )
 
 func appendSection(data []byte, tag string, content []byte) []byte {
@@ -101,6 +105,10 @@ func parseSnapshot(data []byte) (s snapshot, err error) {
 	if s.outdated, data, err = cutSection(data, outdatedTag); err != nil {
 		return s, err
 	}
+	declared, data, err := cutSection(data, declaredTag)
+	if err != nil || declared != nil && json.Unmarshal(declared, &s.declaredTypes) != nil {
+		return s, corruptSnapshotError()
+	}
 	n, err := binary.Decode(data, binary.LittleEndian, &s.fingerprint)
 	if err != nil || (len(data)-n)%entrySize != 0 {
 		return s, corruptSnapshotError()
@@ -113,6 +121,10 @@ func (s snapshot) encode() []byte {
 	data := appendSection(nil, streamFilesTag, s.streamFiles)
 	data = appendSection(data, requiredTag, []byte(strings.Join(s.required, "\x00")))
 	data = appendSection(data, outdatedTag, s.outdated)
+	if len(s.declaredTypes) > 0 {
+		declared, _ := json.Marshal(s.declaredTypes) // cannot fail for strings
+		data = appendSection(data, declaredTag, declared)
+	}
 	data, _ = binary.Append(data, binary.LittleEndian, s.fingerprint) // cannot fail: all fields have a fixed size
 	return append(data, s.entries...)
 }
@@ -137,6 +149,8 @@ type snapshotRecorder struct {
 	entries  []byte
 	outdated []byte // see snapshot.outdated
 	isStream bool
+
+	declaredTypes map[string]string // see snapshot.declaredTypes
 }
 
 func newRecorder(path string, opts Options) (*snapshotRecorder, error) {
@@ -243,6 +257,7 @@ func (r *snapshotRecorder) recordResult(d *Found, opts Options) error {
 		d.Required = r.previous.required
 	}
 	current := snapshot{fingerprint: r.computeFingerprint(read, opts), entries: r.entries, outdated: r.outdated, required: d.Required}
+	current.declaredTypes = r.declaredTypes
 	if r.isStream {
 		current.streamFiles = r.encodeStreamFiles(d)
 	}

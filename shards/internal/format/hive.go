@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/base/fault"
 	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
@@ -26,18 +27,53 @@ type partition struct {
 // hiveNull represents a null value in the name of a partition directory.
 const hiveNull = "__HIVE_DEFAULT_PARTITION__"
 
-// ambiguousNull is how DuckDB 1.4 and earlier spell a null partition. It is read as text, with a warning, because
-// other writers mean the text.
+// ambiguousNull is how DuckDB 1.4 and earlier spell a null partition, whereas other writers mean the text. It is an error
+// among numbers, which it would turn into text. Among other text, it is read as written, with a warning.
 const ambiguousNull = "NULL"
 
-// note returns the Column.Note for the partition's column, or "" if its value is certain.
-func (p partition) note() string {
-	if !p.mayBeNull {
-		return ""
+// nullAdvice says how to rename a partition whose value is ambiguousNull.
+func (p partition) nullAdvice() string {
+	return fmt.Sprintf("DuckDB 1.4 and earlier write nulls that way; rename the directory to %s=%s for nulls, "+
+		"or to %[1]s=%%4EULL for the text", p.column, hiveNull)
+}
+
+// parse returns a column of the type typ, whose only row is the partition's value. file is used in errors.
+func (p partition) parse(typ, file string) Column {
+	if p.value == hiveNull {
+		return Nulls(p.column, 1)
 	}
-	cause := fmt.Sprintf(`the partition directory %s=NULL is read as the text "NULL", but DuckDB 1.4 and earlier write nulls that way`, p.column)
-	advice := fmt.Sprintf("rename the directory to %s=%s for nulls, or to %[1]s=%%4EULL for the text", p.column, hiveNull)
-	return MisreadNote(p.column, cause, advice)
+	c, err := Column{Kind: ipcfile.Number}, error(nil)
+	switch typ {
+	case "string":
+		c.Column, c.Kind = batch.Ragged(p.column, [][]uint8{[]byte(p.value)}), ipcfile.Text
+		if p.mayBeNull {
+			c.Note = fmt.Sprintf(`the partition directory %s=NULL is read as the text "NULL", but %s`, p.column, p.nullAdvice())
+		}
+	case "bool":
+		var isTrue bool
+		isTrue, err = strconv.ParseBool(p.value)
+		c.Column, c.Kind = batch.Values(p.column, []uint8{0}), ipcfile.Bool
+		if isTrue {
+			c.Data[0] = 1
+		}
+	case "float64":
+		var number float64
+		number, err = strconv.ParseFloat(p.value, 64)
+		c.Column = batch.Values(p.column, []float64{number})
+	default:
+		var number int64
+		number, err = strconv.ParseInt(p.value, 10, 64)
+		c.Column = batch.Values(p.column, []int64{number})
+	}
+	if err == nil {
+		return c
+	}
+	advice := "rename the directory, or list only the other columns in Options.Columns"
+	if p.mayBeNull {
+		advice = p.nullAdvice()
+	}
+	return UnreadableColumn(p.column, 1, fault.Optionf("%s: the partition directory %s=%s does not match the column's type %s; %s",
+		file, p.column, p.value, typ, advice))
 }
 
 // parsePartitions returns the Hive partitions in the path of f. It includes those below the directory that the user
@@ -96,20 +132,27 @@ func (s *Set) addPartitions(parts [][]Part) {
 	for i, f := range s.Files {
 		var constants []Column
 		for _, p := range parsePartitions(f) {
-			number, _ := strconv.ParseInt(p.value, 10, 64)
-			switch {
-			case p.value == hiveNull:
-				constants = append(constants, Nulls(p.column, 1))
-			case texts[p.column] || s.Hashes[p.column] > 0: // a value such as 007 is hashed as it is written
-				constants = append(constants, Column{Column: batch.Ragged(p.column, [][]uint8{[]byte(p.value)}), Kind: ipcfile.Text, Note: p.note()})
-			default:
-				constants = append(constants, Column{Column: batch.Values(p.column, []int64{number}), Kind: ipcfile.Number})
+			typ := s.PartitionTypes[p.column]
+			isHashed := s.Hashes[p.column] > 0 && !p.mayBeNull // a value such as 007 is hashed as it is written
+			if isHashed || typ == "" && texts[p.column] {
+				typ = "string"
 			}
+			constants = append(constants, p.parse(typ, f.Name))
 		}
 		for k := range parts[i] {
 			if len(constants) > 0 {
 				parts[i][k] = parts[i][k].withConstants(constants)
 			}
+		}
+	}
+}
+
+// notePartitionTypes records a correction if Options.PartitionTypes changes a column of p, a part without partition columns.
+func (s *Set) notePartitionTypes(ctx context.Context, p Part) {
+	for column, typ := range s.PartitionTypes {
+		isInFile := slices.ContainsFunc(p.Columns, func(c Column) bool { return c.Name == column })
+		if typ != "int64" && s.Hashes[column] == 0 && !isInFile {
+			NoteCorrection(ctx, "a partition column now keeps its leading zeros, or has the type that the table's log declares")
 		}
 	}
 }
@@ -142,7 +185,9 @@ func (p Part) withConstants(constants []Column) Part {
 // repeat returns a column that contains n copies of c's only row.
 func (c Column) repeat(n int) Column {
 	if c.Kind == "" {
-		return Nulls(c.Name, n)
+		nulls := Nulls(c.Name, n)
+		nulls.Fault = c.Fault
+		return nulls
 	}
 	size := len(c.Data)
 	c.Rows, c.Data = n, slices.Repeat(c.Data, n)

@@ -45,6 +45,9 @@ type Options struct {
 	Hashes Hashes `json:"hashes,omitempty"`
 	// Widenings lists the columns of a held-out split that take the types of the training split. [Format.Parts] converts them.
 	Widenings Widenings `json:"widenings,omitempty"`
+	// PartitionTypes holds the types of the Hive partition columns whose directory names alone suggest another type. See
+	// [ChoosePartitionTypes].
+	PartitionTypes map[string]string `json:"partition_types,omitempty"`
 	// CSV holds settings for CSV files, named after the arguments of pandas.read_csv.
 	CSV map[string]string `json:"csv,omitempty"`
 	// Field selects the member of a JSON file that holds the rows, and Orient specifies their layout.

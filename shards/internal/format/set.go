@@ -93,6 +93,9 @@ func EachFile(open func(ctx context.Context, in *File, set *Set) ([]Part, error)
 		if err != nil {
 			return nil, err
 		}
+		if i := slices.IndexFunc(parts, func(ofFile []Part) bool { return len(ofFile) > 0 }); i >= 0 {
+			set.notePartitionTypes(ctx, parts[i][0])
+		}
 		return set.Concat(parts), nil
 	}
 }

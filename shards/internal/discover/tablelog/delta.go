@@ -128,7 +128,7 @@ func checkDelta(ctx context.Context, t *Table, selected []source.File) error {
 			format.CompareSize(ctx, f.Name, f.Size, t.dir+t.kind.logDir, live.Size)
 		}
 	}
-	t.warnPartitionTypeMismatch(ctx, resolveNames(t.workDir, selected))
+	t.warnUnsupportedPartitionTypes(ctx, resolveNames(t.workDir, selected))
 	return nil
 }
 

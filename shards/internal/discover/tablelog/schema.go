@@ -65,21 +65,43 @@ func checkSchemaEvolution(written []tableSchema, current tableSchema) error {
 	return nil
 }
 
-// warnPartitionTypeMismatch warns if a partition column's type in the Delta schema differs from the type inferred
-// from the directory names.
-func (t *Table) warnPartitionTypeMismatch(ctx context.Context, files []source.File) {
+// partitionTypeNames maps the Delta types that a partition column can be read as to their names in shards.Options.Types.
+var partitionTypeNames = map[string]string{
+	"string": "string", "boolean": "bool", "float": "float64", "double": "float64",
+	"byte": "int64", "short": "int64", "integer": "int64", "long": "int64",
+}
+
+// deltaFields returns the top-level fields that the log of a Delta table declares, if any.
+func (t *Table) deltaFields() []tableField {
 	var schema tableSchema
 	if json.Unmarshal([]byte(t.delta.schema), &schema) != nil {
-		return // there is nothing to compare with
+		return nil
 	}
-	texts := format.TextPartitions(files)
-	for _, field := range schema.Fields {
-		isText, isPartition := texts[field.Name]
-		readAs, matchingTypes := "integers", []string{"byte", "short", "integer", "long"}
-		if isText {
-			readAs, matchingTypes = "text", []string{"string"}
+	return schema.Fields
+}
+
+// AddPartitionTypes adds to types those that the log declares for the partition columns of the selected files, which
+// must be sorted by name.
+func (t *Table) AddPartitionTypes(types map[string]string, selected []source.File) {
+	partitions := format.TextPartitions(resolveNames(t.workDir, t.dataAmong(selected)))
+	for _, field := range t.deltaFields() {
+		name := partitionTypeNames[fmt.Sprint(field.Type)]
+		if _, isPartition := partitions[field.Name]; isPartition && name != "" {
+			types[field.Name] = name
 		}
-		if declared := fmt.Sprint(field.Type); isPartition && !slices.Contains(matchingTypes, declared) {
+	}
+}
+
+// warnUnsupportedPartitionTypes warns if a partition column of a Delta table has a type, such as date, that it cannot be read as.
+func (t *Table) warnUnsupportedPartitionTypes(ctx context.Context, files []source.File) {
+	texts := format.TextPartitions(files)
+	for _, field := range t.deltaFields() {
+		isText, isPartition := texts[field.Name]
+		readAs := "integers"
+		if isText {
+			readAs = "text"
+		}
+		if declared := fmt.Sprint(field.Type); isPartition && partitionTypeNames[declared] == "" {
 			format.Warn(ctx, fmt.Sprintf("%s: the rows differ from the schema of this %s: partition column %q has type %q, but is read as %s; "+
 				"to apply the schema, %s", t.Path(), t.kind.name, field.Name, declared, readAs, t.kind.advice))
 		}

@@ -1,0 +1,37 @@
+package discover
+
+import (
+	"slices"
+	"strings"
+
+	"github.com/shardfeed/shardfeed/shards/internal/format"
+	"github.com/shardfeed/shardfeed/shards/internal/source"
+)
+
+// partitionTypes returns format.Options.PartitionTypes for the files that are read. inAllSplits also has the files of
+// the other splits, so that an ID is text even in a split that lacks the zero-padded ones.
+func (s *search) partitionTypes(read, inAllSplits []source.File) map[string]string {
+	if !slices.ContainsFunc(read, func(f source.File) bool { return strings.Contains(f.Name, "=") }) {
+		return nil
+	}
+	declared := map[string]string{}
+	if s.skipsLogs {
+		declared = s.recorder.previous.declaredTypes
+	} else if len(s.tables) > 0 {
+		sorted := source.Sorted(read)
+		for _, t := range s.tables {
+			t.AddPartitionTypes(declared, sorted)
+		}
+	}
+	s.recorder.declaredTypes = declared
+	types := format.ChoosePartitionTypes(read, inAllSplits, declared)
+	for column, typ := range types {
+		if typ == "string" && s.Format.Types[column] == "int64" {
+			delete(types, column)
+		}
+	}
+	if len(types) == 0 {
+		return nil
+	}
+	return types
+}
