@@ -150,7 +150,7 @@ func TestCategoriesMatchWithColdAndWarmCache(t *testing.T) {
 
 // Another process may evict an entry after Open has read its metadata. Open then builds the entry again.
 func TestOpenSurvivesEvictionOfItsEntry(t *testing.T) {
-	data := writeFiles(t, t.TempDir(), map[string]string{"a.csv": "1,2\n3,4\n5,6\n"}) // the missing header causes a warning
+	data := writeFiles(t, t.TempDir(), map[string]string{"a.csv": "a,b\n3,4\n,\n5,6\n"}) // the empty row causes a warning
 	for _, maxEagerBytes := range []int64{0, 1 << 30} {
 		defer shards.SetMaxEagerBytes(maxEagerBytes)()
 		opts := shards.Options{Cache: t.TempDir(), Warn: func(string) {}}

@@ -63,7 +63,7 @@ def test_truncated_binary_file_raises_os_error(tmp_path, name):
     assert type(get_open_error(file)) is OSError
 
 
-@pytest.mark.parametrize("name, line", [("a.jsonl.gz", '{"a": %d}\n'), ("a.csv.gz", "x%d,1\n")])
+@pytest.mark.parametrize("name, line", [("a.jsonl.gz", '{"a": %d}\n'), ("a.csv.gz", "%d,7.5\n")])
 def test_truncated_gzip_text_file_raises_os_error(tmp_path, name, line):
     (tmp_path / name).write_bytes(gzip.compress("".join(line % i for i in range(50_000)).encode())[:-1000])
     assert type(get_open_error(tmp_path / name)) is OSError

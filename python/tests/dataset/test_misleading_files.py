@@ -170,8 +170,7 @@ def test_text_file_with_wrong_extension_suggests_txt(tmp_path):
     text = "Ein Hund läuft.\n".encode() * 500
     with pytest.raises(ValueError, match='format.* "text".*ends in .txt'):
         len(Dataset(write_files(tmp_path, "a.de.gz", content=gzip.compress(text)) / "a.de.gz"))
-    with warns_once("read as audio", '"text"', "ends in .txt"):
-        len(Dataset(write_files(tmp_path, "wiki.raw", content=text) / "wiki.raw"))
+    assert Dataset(write_files(tmp_path, "wiki.raw", content=text) / "wiki.raw")[499] == {"text": "Ein Hund läuft."}
     with does_not_warn():
         len(Dataset(write_files(tmp_path, "clip.raw", content=bytes(range(256))) / "clip.raw"))
 
