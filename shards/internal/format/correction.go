@@ -3,19 +3,17 @@ package format
 import (
 	"context"
 	"strings"
-)
 
-// correctionPrefix distinguishes a correction from the warnings that it is stored with. It must not change, because the
-// cache and indexes store warnings as text.
-const correctionPrefix = "changed since v0.12.0: "
+	"github.com/shardfeed/shardfeed/internal/rows/traits"
+)
 
 // NoteCorrection records that v0.12.0 read other rows or labels from the same path and options, so that a position
 // which it has saved no longer applies. reason is a clause such as "the files in a recycle bin are no longer read".
 //
 // A correction is stored and replayed like a warning (see [Warn]), but is shown only if such a position is loaded.
-func NoteCorrection(ctx context.Context, reason string) { Warn(ctx, correctionPrefix+reason) }
+func NoteCorrection(ctx context.Context, reason string) { Warn(ctx, traits.CorrectionPrefix+reason) }
 
 // CutCorrection returns the reason that was passed to NoteCorrection. ok is false if message is a warning.
 func CutCorrection(message string) (reason string, ok bool) {
-	return strings.CutPrefix(message, correctionPrefix)
+	return strings.CutPrefix(message, traits.CorrectionPrefix)
 }

@@ -1,13 +1,11 @@
 package mapped
 
 import (
-	"context"
 	"fmt"
 	"maps"
 	"slices"
 
 	"github.com/shardfeed/shardfeed/internal/rows/traits"
-	"github.com/shardfeed/shardfeed/shards/internal/format"
 	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
 )
 
@@ -20,11 +18,10 @@ func (t *Table) collectWarnings(file *ipcfile.File) (warnings []string) {
 	for _, l := range t.lists {
 		warnings = append(warnings, l.Warning)
 	}
-	add := func(message string) { warnings = append(warnings, message) }
 	types := map[string]string{}
 	for _, c := range t.columns {
 		if file.HasTensors(c.Field.Name) {
-			format.NoteCorrection(format.WithWarn(context.Background(), add), ipcfile.TensorCorrection)
+			warnings = append(warnings, traits.CorrectionPrefix+ipcfile.TensorCorrection)
 		}
 		types[c.Field.Name] = string(c.Kind)
 		if c.Kind == ipcfile.Number {
