@@ -11,7 +11,6 @@ import (
 	"image/color"
 	"strings"
 
-	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/base/lazy"
 )
 
@@ -32,15 +31,6 @@ func SnakeCase(name string) string {
 // NamesMask reports whether the name of an image column says that it contains segmentation masks. It is false for
 // names such as "masked_image" and "depth".
 func NamesMask(column string) bool { return maskName().MatchString(SnakeCase(column)) }
-
-// LabelType returns the element type of a mask that was recognized by its name. requested is the type in the column's
-// own options, or 0. The 16-bit floats cannot hold every class ID.
-func LabelType(requested batch.Type) batch.Type {
-	if requested == 0 || requested == batch.Float16 || requested == batch.BFloat16 {
-		return batch.Int64
-	}
-	return requested
-}
 
 // HasOneChannel reports whether file is a grayscale or palette image. It returns false if the header cannot be read.
 func HasOneChannel(file []byte) bool {

@@ -3,6 +3,8 @@ package imagekind
 import (
 	"strings"
 	"testing"
+
+	_ "github.com/shardfeed/shardfeed/internal/testsupport/testenv"
 )
 
 func TestNamesMask(t *testing.T) {

@@ -28,7 +28,9 @@ func mayBeLabels(c shards.Column, d images.Decoder) bool {
 func asLabels(d images.Decoder, own Options) images.Decoder {
 	d.Mode, d.Interpolation, d.Planar = images.Labels, "", false
 	d.Mean, d.Std, d.Augment = nil, nil, nil
-	d.Type = imagekind.LabelType(own.Type)
+	if d.Type = own.Type; d.Type == batch.Float16 || d.Type == batch.BFloat16 { // these cannot hold every class ID
+		d.Type = batch.Int64
+	}
 	return d
 }
 

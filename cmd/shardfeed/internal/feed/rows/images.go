@@ -92,7 +92,10 @@ func (e *encoder) keepLabels() {
 	d.Interpolation, d.Augment = "", nil
 	if d.Planar || d.Type.Size() > 1 {
 		d.Mode, d.Planar, d.Mean, d.Std = images.Labels, false, nil, nil
-		d.Type = imagekind.LabelType(e.cfg.Images.Columns[d.Column].Type)
+		// As in batches, only the column's own type applies, and only if it can hold every class ID.
+		if d.Type = e.cfg.Images.Columns[d.Column].Type; d.Type == batch.Float16 || d.Type == batch.BFloat16 {
+			d.Type = batch.Int64
+		}
 	}
 }
 
