@@ -270,7 +270,7 @@ WIDENING_SOURCES = {
     "late key": lambda: make_input_files([{"x": 1}], [{"x": 1}, {"x": 2, "z": "a", "k": 1}]),
     "late null": lambda: make_input_files([{"x": 1}], [{"x": 1, "k": None}]),
     "large integer": lambda: make_input_files([{"x": 0.5}], [{"x": 2**53 + 1}]),
-    "csv text": lambda: make_input_files("a,b\n007,x\n", "a,b\nseven,y\n", suffix="csv"),
+    "csv text": lambda: make_input_files("a,b\n07,x\n", "a,b\nseven,y\n", suffix="csv"),
     "csv column": lambda: make_input_files("a,b\n1,x\n", "a,b,c\n1,y,2\n", suffix="csv"),
 }
 
