@@ -174,7 +174,7 @@ func TestHuggingFaceConfigSelectsFiles(t *testing.T) {
 		{files: files, texts: card("{config_name: default, data_files: [{split: all, path: data/x/*}, {split: train, path: data/y/*}]}"), message: `has the splits.*with Options.Split$`},
 		{files: files, texts: card("{config_name: big, data_dir: data}"), config: "tiny", message: `no config "tiny"`},
 		{files: files, texts: card("{config_name: a, data_files: [{split: one, path: '**/a.csv'}, {split: two, path: [data/y/**]}]}"), message: `splits \["one" "two"\]`},
-		{files: files, texts: card("{config_name: a, data_dir: data, names: [m]}"), rows: "0 1", message: `(?s)\["names"\].*ignored.*2 .csv`},
+		{files: files, texts: card("{config_name: a, data_dir: data, chunksize: 5}"), rows: "0 1", message: `(?s)\["chunksize"\].*ignored.*2 .csv`},
 		{files: files, texts: card("{config_name: a, data_files: [{path: x}]}"), message: "README.md.*line 2"},
 		{files: files, config: "data", rows: "0 1"},
 	})

@@ -125,7 +125,7 @@ func (o Options) findIndexConflict(x *index.Index) (name string, stored any) {
 		{"Marker", conflicts(o.Marker, s.Marker), s.Marker},
 		{"Field", conflicts(o.Field, s.Field), s.Field},
 		{"Orient", conflicts(o.Orient, s.Orient), s.Orient},
-		{"CSV", f.Takes&format.TakesCSV != 0 && !csv.Agree(o.CSV, s.CSV), s.CSV},
+		{"CSV", (f.Takes&format.TakesCSV != 0 || f.Unparsed && s.Format == "") && !csv.Agree(o.CSV, s.CSV), s.CSV},
 		{"Types", contradicts(types, s.Types), s.Types},
 	} {
 		if c.differs {

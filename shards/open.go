@@ -101,6 +101,9 @@ func Open(path string, opts Options) (*Table, error) {
 		return nil, errors.Join(err, t.Close())
 	}
 	types, _ := cache.TypesOf(rows)
+	if err := opts.checkDeclaredTypes(path, t, types); err != nil {
+		return nil, errors.Join(err, t.Close())
+	}
 	t.version += t.matrixVersionSuffix(types, opts)
 	t.checkNestedFill(path, given.withDefaults())
 	t.traits.HasUnknownTime = hasUnknownTime

@@ -59,9 +59,9 @@ func TestJSONLinesOfArraysAdviseTheTextFormat(t *testing.T) {
 	}
 }
 
-func TestIndexWarnsAboutIgnoredCSVOption(t *testing.T) {
+func TestIndexOfPlainTextRefusesCSVOption(t *testing.T) {
 	file := writeIndex(t, writeTextFiles(t, ".txt", "good: a fine day\nbad: rain\n"), filepath.Join(t.TempDir(), "a.index"), shards.Options{})
-	checkEveryReaderWarns(t, file, shards.Options{CSV: map[string]string{"sep": ":"}}, "ignoring the csv option")
+	checkFirstRows(t, file, shards.Options{CSV: map[string]string{"sep": ":"}}, "", "Options.CSV differs from the index")
 	checkEveryReaderWarns(t, file, shards.Options{}, "")
 	checkFirstRows(t, file, shards.Options{}, "text=string|good: a fine day|bad: rain", "")
 }

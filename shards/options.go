@@ -157,7 +157,7 @@ type Options struct {
 	Field, Orient string
 	// SkipBad is the maximum number of rows to skip because they cannot be decoded, such as lines that are not
 	// valid JSON, and images that are missing from a directory. Skipped is called for each skipped row. If it is
-	// nil, Warn is called instead, and also once if a table in the cache lacks rows that an earlier Open has skipped.
+	// nil, Warn is called instead. If a table in the cache lacks rows that an earlier Open has skipped, Warn gets their number.
 	//
 	// Open also accepts a directory whose index.json lists missing shards with up to SkipBad rows in total.
 	// These rows keep their indices, and reading one returns a *[LostError].
@@ -228,13 +228,15 @@ func (o Options) discoverOptions() discover.Options {
 func (o Options) cacheOptionsFor(found *discover.Found) cache.Options {
 	opts := o.cacheOptions()
 	opts.Counts, opts.Format.PartitionTypes = found.Counts, found.PartitionTypes
+	opts.Format = found.Card.Apply(opts.Format)
 	opts.Format.Classes, opts.Format.EveryIndex = found.Classes, o.Split == discover.EveryFile
 	opts.Format.Required, opts.Format.Choice = found.Required, found.Choice
 	opts.Format.Members, opts.Format.ArraySplits = found.Members, found.ArraySplits
 	opts.Format.ImageNames = o.ImageNames && found.Index == nil && (found.Shards != nil || found.Format != nil && found.Format.RichTypes)
 	if found.Format != nil && found.Format.Takes&format.TakesCSV != 0 && o.hasUntrimmedColumnName() {
-		opts.Format.CSV = map[string]string{"skipinitialspace": "false"}
-		maps.Copy(opts.Format.CSV, o.CSV)
+		settings := map[string]string{"skipinitialspace": "false"}
+		maps.Copy(settings, opts.Format.CSV)
+		opts.Format.CSV = settings
 	}
 	return opts
 }
@@ -306,17 +308,16 @@ func (o Options) cacheOptions() cache.Options {
 			Field:     o.Field,
 			Orient:    o.Orient,
 		},
-		Read:              o.readOptions(),
-		Run:               o.run,
-		Split:             o.Split,
-		Config:            o.Config,
-		SkipBad:           o.SkipBad,
-		Timeout:           o.Timeout,
-		CopyFiles:         o.CopyFiles,
-		KeepDownloads:     o.KeepDownloads,
-		Skipped:           skipping.OrWarn(o.Skipped, o.Warn),
-		WarnOfCachedSkips: o.Skipped == nil,
-		Warn:              o.Warn,
+		Read:          o.readOptions(),
+		Run:           o.run,
+		Split:         o.Split,
+		Config:        o.Config,
+		SkipBad:       o.SkipBad,
+		Timeout:       o.Timeout,
+		CopyFiles:     o.CopyFiles,
+		KeepDownloads: o.KeepDownloads,
+		Skipped:       skipping.OrWarn(o.Skipped, o.Warn),
+		Warn:          o.Warn,
 		Progress: func(p progress.Report) {
 			if o.Progress != nil {
 				o.Progress(Progress(p))

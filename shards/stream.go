@@ -112,6 +112,11 @@ func newStream(path string, opts Options, mode openMode, cfg scan.Config) (_ *St
 		if err := s.head.checkMatrix(path, opts); err != nil {
 			return nil, errors.Join(err, s.Close())
 		}
+		if sourceFormatName(found) != "jsonl" { // the later rows of a JSON column may have the declared type
+			if err := opts.checkDeclaredTypes(path, s.head, s.inner.Types()); err != nil {
+				return nil, errors.Join(err, s.Close())
+			}
+		}
 		s.head.version += s.head.matrixVersionSuffix(s.inner.Types(), opts)
 		s.head.warnUnknownFillKeys(path, opts)
 	}

@@ -55,10 +55,8 @@ func newFileTable(path string, opts shards.Options, mode ReadMode) *sourceTable 
 	}
 	var wasOpened atomic.Bool
 	open := func(opts shards.Options) (Table, error) {
-		// Without a Skipped callback, Open warns about the bad rows that a cache entry lacks. Any callback turns that
-		// off, so that only the first Open warns.
 		if wasOpened.Swap(true) {
-			opts.Skipped = skipping.OrWarn(opts.Skipped, opts.Warn)
+			opts.Warn = skipping.WithoutCachedWarning(opts.Warn)
 		}
 		files, err := shards.Open(path, opts)
 		if err != nil {

@@ -88,7 +88,7 @@ def test_nulls_in_batches_raise_unless_fill_is_set():
     [
         (dict(pad={"v": 2**24 + 1}), "pad: .* rounds"),
         (dict(fill={"v": 1e-60}), "fill: .* rounds"),
-        (dict(types={"id": "string"}), "types has no effect"),
+        (dict(types={"id": "float64"}), "types has no effect"),
         (dict(types={"other": "category"}), "types has no effect"),
     ],
 )

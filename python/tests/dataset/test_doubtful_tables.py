@@ -74,7 +74,7 @@ def test_blank_lines_between_sentences(tmp_path, read, options):
 def test_csv_option_for_a_table_that_is_read_as_text(tmp_path, read):
     rows = [{"id": f"r{i}", "review": " " * (i == 5) + "quite good"} for i in range(20)]
     path = write_lines(tmp_path / "a.txt", ["id\treview", *(f"{row['id']}\t{row['review']}" for row in rows)])
-    with warns_once("ignoring the csv option", '"csv"'):
+    with pytest.raises(ValueError, match='the csv option would have no effect.*"csv"'):
         read(path, 21, csv={"sep": "\t"})
     with does_not_warn():
         assert read(path, 20, format="csv", csv={"sep": "\t"}) == rows

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/shardfeed/shardfeed/internal/files/cachedir"
+	"github.com/shardfeed/shardfeed/internal/rows/skipping"
 	"github.com/shardfeed/shardfeed/shards/internal/decode"
 	"github.com/shardfeed/shardfeed/shards/internal/filecopy"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
@@ -35,10 +36,6 @@ type Options struct {
 	Timeout       time.Duration         // 0 means 5 minutes
 	Progress      func(progress.Report) // must not be nil
 	Warn          func(string)          // must not be nil
-
-	// WarnOfCachedSkips causes a warning if the dataset lacks bad rows that were not passed to Skipped, because another
-	// call has decoded them.
-	WarnOfCachedSkips bool
 
 	// Run, if not empty, restricts the cached rows to callers with the same value. See cachedir.JoinRun.
 	Run string
@@ -130,8 +127,8 @@ func openFiles(ctx context.Context, path string, f *format.Format, files []sourc
 	if err := a.checkBadRowLimit(); err != nil { // the entry may have been written with a higher limit
 		return nil, fmt.Errorf("shards: %w", err)
 	}
-	if opts.WarnOfCachedSkips && a.meta.Bad > 0 && !hasReported.Load() {
-		opts.Warn(fmt.Sprintf("%s: skipping bad rows (%d in total), which were reported when the files were first decoded", a.path, a.meta.Bad))
+	if a.meta.Bad > 0 && !hasReported.Load() { // another call has decoded the files
+		opts.Warn(skipping.CachedWarning(a.path, a.meta.Bad))
 	}
 	return a.openTable(a.ctx, opts)
 }

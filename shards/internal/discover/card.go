@@ -222,13 +222,8 @@ func (s *search) selectConfig(configs []config) (config, error) {
 	return config{}, fault.Optionf("shards: dataset %s has multiple configs %s; choose one with Options.Config", s.path, list)
 }
 
-// warnIgnoredSettings warns about settings in c that are not supported, and about splits that match no files.
-func (s *search) warnIgnoredSettings(ctx context.Context, c config) {
-	settings := slices.DeleteFunc(slices.Sorted(maps.Keys(c.Others)), func(key string) bool { return key == "description" || key == "version" })
-	if len(settings) > 0 {
-		format.Warn(ctx, fmt.Sprintf("%sREADME.md: the settings %q of config %q are ignored; "+
-			"check the columns with shardfeed inspect", s.base, settings, c.Name))
-	}
+// warnEmptySplits warns about the splits of c that match no files.
+func (s *search) warnEmptySplits(ctx context.Context, c config) {
 	empty := slices.DeleteFunc(slices.Sorted(maps.Keys(c.Patterns)), func(split string) bool { return c.splits[split] != nil })
 	if len(empty) > 0 && (s.Split == "" || s.Split == allSplits) {
 		format.Warn(ctx, fmt.Sprintf("%sREADME.md: the splits %q of config %q have no files", s.base, empty, c.Name))

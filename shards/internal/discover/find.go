@@ -71,6 +71,8 @@ type Found struct {
 	// Lost lists the files that the path refers to but that do not exist. Each counts as one bad row, so Lost is
 	// empty unless SkipBad is set.
 	Lost []Lost
+	// Card holds the settings of the dataset card that apply to Files.
+	Card CardSettings
 	// Choice settles the doubts that arise when the files are read.
 	Choice format.Choice
 	// Doubts contains the errors for which the files would be refused. It is set only if Options.Verifying is.
@@ -196,7 +198,7 @@ func (s *search) splitsOfConfig(ctx context.Context, c config) (splitFiles, erro
 // the set of files selected for earlier configs: those files are skipped, and the new ones are added to it. The
 // result is nil if no new data files remain.
 func (s *search) findInConfig(ctx context.Context, c config, seen map[string]bool) (*Found, error) {
-	s.warnIgnoredSettings(ctx, c)
+	s.warnEmptySplits(ctx, c)
 	splits, err := s.splitsOfConfig(ctx, c)
 	chosen := c.files
 	if err == nil && s.Split != EveryFile {
@@ -246,6 +248,12 @@ func (s *search) findInConfig(ctx context.Context, c config, seen map[string]boo
 	s.checkPartialConversion(d.Files)
 	f := cmp.Or(d.Format, arrow.Format)
 	d.Choice.HasArchives = f.Archive || f.ZippedFolder
+	if d.Card, err = s.settingsOf(ctx, c, f, d.Files); err != nil {
+		return nil, err
+	}
+	if err := s.checkPlainTextOptions(ctx, f, d.Files); err != nil {
+		return nil, err
+	}
 	f.WarnUnused(ctx, s.Format, d.Files)
 	isOrderedByName := !f.Folder && !f.HasManifest && !s.Streaming
 	if isOrderedByName && !containsOnlyResults(d.Files) { // the order of a job's results has no meaning

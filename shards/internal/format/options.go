@@ -50,6 +50,8 @@ type Options struct {
 	PartitionTypes map[string]string `json:"partition_types,omitempty"`
 	// CSV holds settings for CSV files, named after the arguments of pandas.read_csv.
 	CSV map[string]string `json:"csv,omitempty"`
+	// Names replaces the column names of CSV files. It comes from a dataset card.
+	Names []string `json:"names,omitempty"`
 	// Field selects the member of a JSON file that holds the rows, and Orient specifies their layout.
 	Field  string `json:"field,omitempty"`
 	Orient string `json:"orient,omitempty"`
@@ -104,6 +106,7 @@ const (
 )
 
 // WarnUnused warns if o sets CSV, JSON or token options that have no effect on files, which are in format f.
+// They are not an error, because one set of options may serve sources of several formats.
 func (f *Format) WarnUnused(ctx context.Context, o Options, files []source.File) {
 	if len(o.CSV) > 0 && !f.mayReadCSV(files) {
 		advice := "omit the option"

@@ -164,6 +164,7 @@ func open(ctx context.Context, set *format.Set) ([]format.Part, error) {
 	if err != nil {
 		return nil, err
 	}
+	opts.cardNames = set.Names
 	s := &dataset{opts: opts, mode: set.Mode, wanted: set.Wanted, types: map[string]columnType{}, reported: map[string][]string{}}
 	s.hasExplicitFormat = set.Format != ""
 	for column, name := range set.Types {

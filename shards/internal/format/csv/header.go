@@ -252,7 +252,7 @@ func (t *rowReader) readHeader(ctx context.Context) error {
 	}
 	t.firstLine = string(bytes.Join(s.fields, newline))
 	t.doubtTokenGroups()
-	header := t.isHeader(s.fields)
+	header := t.repeatsCardNames(s.fields) || t.isHeader(s.fields)
 	if !header {
 		t.pending = append(t.pending, savedText{bytes.Clone(text), t.Line})
 	} else {
@@ -273,7 +273,7 @@ func (t *rowReader) readHeader(ctx context.Context) error {
 		}
 		seen[name], t.names = true, append(t.names, name)
 	}
-	return nil
+	return t.applyCardNames()
 }
 
 // isHeader reports whether fields, the file's first row, contains column names. It adds a doubt in ambiguous cases.

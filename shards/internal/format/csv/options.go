@@ -30,6 +30,7 @@ type options struct {
 	keepEmpty    bool
 	encoding     encoding.Encoding // nil means UTF-8, or UTF-16 with a byte order mark
 	notation     notation
+	cardNames    []string // see format.Options.Names
 }
 
 // isSet reports whether the user specified the setting named key.
