@@ -90,12 +90,15 @@ func (rows headRows) describesNumbers(k int, n *notation) bool {
 	for i, field := range rows[k].fields[:rows[0].width] {
 		field = bytes.TrimSpace(field)
 		numbers := below.countNumbers(i, n)
+		if i == 0 && (numbers == 0 || len(field) == 0) {
+			differsElsewhere = below.differInFirstColumn(field)
+		}
 		if numbers == 0 {
 			numOthers++
-			differsElsewhere = differsElsewhere || i == 0 && below.differInFirstColumn(field)
 			continue
 		}
-		isNull := nullPlaceholder().Match(field) || n.isNull(field)
+		meansNoUnit := string(field) == "-" && differsElsewhere
+		isNull := nullPlaceholder().Match(field) && !meansNoUnit || n.isNull(field)
 		if !isTextField(field) || isNull || isFormattedNumber(field) || bytes.ContainsAny(field[:1], "0123456789<>") {
 			continue
 		}

@@ -14,6 +14,7 @@ func TestDoubtsAndTheirAdvice(t *testing.T) {
 		{"1,2,3\n5,0,1\n8,2,2\n", "header=0", `1[5 8] 2[0 2] 3[1 2]`},
 		{"AX,4,900\nBY,5,950\nCZ,3,870\n", "header=none", `f0["AX" "BY" "CZ"] f1[4 5 3] f2[900 950 870]`},
 		{"t,v\ns,m\n1,2\n3,4\n", "skiprows=[1]", `t[1 3] v[2 4]`},
+		{"town,year,share\n,,-\nUlm,2020,0.5\nRom,2021,0.25\n", "skiprows=[1]", `town["Ulm" "Rom"] year[2020 2021] share[0.5 0.25]`},
 		{"town;mass\n;kg\nUlm;7\n", "skiprows=[1]", `town["Ulm"] mass[7]`},
 		{"Run 5\n\nt,v,w\nseconds,volts,watts\n1,2,3\n4,5,6\n", "skiprows=[0,1,3]", `t[1 4] v[2 5] w[3 6]`},
 		{"Price,Open,Low\nTicker,AB,AB\nDate,,\n2024-01-02,5,4\n2024-01-03,7,6\n", "skiprows=[1,2]",
