@@ -78,6 +78,7 @@ class ProbeRecord:
         self.segments = [Segment(*segment) for segment in stored.get("segments", ())]
         self.is_stateful: bool = stored.get("stateful", False)  # whether one process ran a stateful transform
         self._is_segment_open = False  # whether this attempt began the last segment
+        self._tail = self.segments[-1:]  # the last segment as it is saved: see _extend_segment
         self._encoded = ""  # the start of to_json()'s result, or "" if it is out of date
 
     def to_json(self) -> str:
@@ -95,7 +96,7 @@ class ProbeRecord:
                 "segments": self.segments[:-1],
             }
             self._encoded = json.dumps(stored).removesuffix("]}") + ("," if len(self.segments) > 1 else "")
-        return self._encoded + (json.dumps(self.segments[-1]) if self.segments else "") + "]}"
+        return self._encoded + ",".join(map(json.dumps, self._tail)) + "]}"
 
     def truncate(self, end: int, rows: Rows) -> None:
         """Discard the checksums of blocks that start at or after source row `end`.
@@ -106,6 +107,7 @@ class ProbeRecord:
         self.segments = [segment for segment in self.segments if segment.first < end]
         if rows.iterable is not None:  # it can be rewound by only one block, so it must not be read far beyond `end`
             self.segments = [segment for segment in self.segments if segment.span[::BLOCK_ROWS][-1] <= end]
+        self._tail = self.segments[-1:]
         if self.main is not None and self.main.first >= end:
             self.main = None
 
@@ -138,10 +140,18 @@ class ProbeRecord:
         return True
 
     def _extend_segment(self, block: Probe, size_limit: int) -> None:
+        """Add a block to the last segment, or to a new one.
+
+        The block is saved as a segment of its own until the next one follows. If the Go writer rejects one of its
+        values, truncate() can then discard it, and a corrected transform can resume.
+        """
         if not self._is_segment_open or self.segments[-1].size_limit != size_limit:
             self.segments.append(Segment(block.first, 0, size_limit, ""))
             self._is_segment_open, self._encoded = True, ""
-        self.segments[-1] = self.segments[-1].extended(block.rows, block.hash)
+        earlier = self.segments[-1]
+        alone = Segment(block.first, 0, size_limit, "").extended(block.rows, block.hash)
+        self._tail = [earlier, alone] if earlier.rows else [alone]
+        self.segments[-1] = earlier.extended(block.rows, block.hash)
 
     def has_segments_for(self, stored: range) -> bool:
         """Return whether the segments cover the source rows in `stored`, which is empty for a complete part."""

@@ -158,6 +158,8 @@ class Check(WriteTask):
             return
         record, rows = ProbeRecord(self.stored.probe), range(self.span.start, self.span.start + self.stored.used)
         with closing(self._make_rows()) as source:
+            if not self.stored.done:
+                record.truncate(rows.stop, source)
             if self.is_comparison:
                 if not _can_compare(source, record):
                     return

@@ -251,3 +251,20 @@ def test_state_that_shows_late_replaces_uploaded_rows(tmp_path: Path, s3: S3Buck
     source, transform = make_source(tmp_path, "list"), make_deduplicator(lambda n: n // 1000)
     shardfeed.write(f"{s3.url}/out", source, transform=transform, rows_per_shard=1)
     assert Dataset(f"{s3.url}/out").column("n").tolist() == [0, 1000, 2000]
+
+
+@pytest.mark.parametrize("kind", ["counted", "executor"])
+def test_fix_of_a_value_with_the_wrong_type_resumes(tmp_path: Path, kind: str) -> None:
+    def write(value: object) -> None:
+        def transform(row: Row) -> Row:
+            return {"n": value if row["n"] >= 2944 else row["n"]}
+
+        with ThreadPoolExecutor(1) as executor:
+            options: dict[str, Any] = {"executor": executor, "tasks": 1} if kind == "executor" else {"num_workers": 0}
+            source = make_source(tmp_path, "list" if kind == "executor" else kind)
+            shardfeed.write(tmp_path / "out", source, transform=transform, resume=True, **options)
+
+    with pytest.raises(ValueError, match="is text, but was int64"):
+        write("unknown")
+    write(-1)
+    assert read_column(tmp_path / "out") == [*range(2944), *[-1] * (ROWS - 2944)]
