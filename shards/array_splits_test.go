@@ -111,3 +111,21 @@ func TestNPZSplitsInCacheIndexAndStream(t *testing.T) {
 		t.Errorf("Verify returns %+v and %v, want 7 rows", sum, err)
 	}
 }
+
+func TestCategoriesOfHeldOutArraysMustBeListed(t *testing.T) {
+	dir := writeFiles(t, t.TempDir(), map[string]string{"a.npz": encodeNPZ(t, "y_train=01 y_test=1")})
+	opts := shards.Options{Cache: t.TempDir(), Split: "test", Types: map[string]string{"y_test": "category"}}
+	if got := readVectors(t, dir, opts); !strings.Contains(got, "list the category names") {
+		t.Errorf("got %q, want advice to list the category names", got)
+	}
+	opts.Categories = map[string][]string{"y_test": {"48", "49"}} // the bytes "0" and "1"
+	table := mustOpen(t, dir, opts)
+	b, err := table.Read(t.Context(), allRowsStep(table))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer b.Release()
+	if got := batch.View[int64](b.Column("y_test")); !slices.Equal(got, []int64{1}) {
+		t.Errorf("the codes are %v, want [1]", got)
+	}
+}

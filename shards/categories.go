@@ -25,6 +25,11 @@ func (o Options) uncodedColumns(found *discover.Found) (columns []string) {
 
 // categories returns the category names of the training split, so that the held-out split at path uses the same codes.
 func (t trainingSplit) categories(path string, found *discover.Found, opts Options) (map[string][]string, error) {
+	isHeldOutArrays := len(found.ArraySplits) == 1 && found.ArraySplits[0] != "train"
+	if uncoded := opts.uncodedColumns(found); isHeldOutArrays && len(uncoded) > 0 {
+		return nil, fault.Optionf("shards: %s: column %q cannot take its category codes from the training split, whose arrays have other names; "+
+			"list the category names in Options.Categories", redact.Path(path), slices.Min(uncoded))
+	}
 	open := t.opts
 	open.Columns = slices.Sorted(maps.Keys(opts.retypeOptionsFor(found).Categories))
 	inherited, err := readCategories(t.path, t.found, open, opts)
