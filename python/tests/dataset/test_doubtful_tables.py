@@ -5,7 +5,7 @@ import json
 import pytest
 
 from shardfeed import Dataset, Loader, Stream
-from warned import does_not_warn, warns_once
+from warned import does_not_warn
 
 NO_HEADER = {"header": None}
 
