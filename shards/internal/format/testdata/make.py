@@ -259,7 +259,8 @@ def csv():
         text = text.getvalue().encode()
         (here / "csv" / name).write_bytes(gzip.compress(text, mtime=0) if name.endswith("gz") else text)
         table = pyarrow.csv.read_csv(io.BytesIO(text), parse_options=pyarrow.csv.ParseOptions(delimiter=separator, newlines_in_values=True),
-                                     convert_options=pyarrow.csv.ConvertOptions(null_values=["", "NA"], strings_can_be_null=True))
+                                     convert_options=pyarrow.csv.ConvertOptions(null_values=["", "NA"], strings_can_be_null=True,
+                                                                                column_types={"zip": "string"}))
         expect(f"csv/{name}", "csv", len(rows) - 1, of_table(table))
 
 
