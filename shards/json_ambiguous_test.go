@@ -49,3 +49,10 @@ func TestOrdinaryJSONObjectsAreNotRefused(t *testing.T) {
 		checkFirstRows(t, writeTextFiles(t, ".json", c.files...), shards.Options{}, c.want, c.warning)
 	}
 }
+
+func TestFieldOfEmptyOrTruncatedJSONFile(t *testing.T) {
+	opts := shards.Options{Field: "data"}
+	checkFirstRows(t, writeTextFiles(t, ".json", `{"data":[{"n":1}]}`, "\n"), opts, "n=[1]", "")
+	checkFirstRows(t, writeTextFiles(t, ".json", ""), opts, "", "has no rows")
+	checkFirstRows(t, writeTextFiles(t, ".json", `{"data":`), opts, "", "line 1")
+}

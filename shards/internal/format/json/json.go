@@ -155,6 +155,9 @@ type file struct {
 // It does not advance l.
 func (f *file) detectLayout(ctx context.Context, l *text.Lines) (layout fileLayout, warning string, err error) {
 	layout = f.initialLayout
+	if l.EOF && len(bytes.TrimSpace(l.Text)) == 0 { // an empty file has no rows
+		return layout, "", nil
+	}
 	if layout.field == "" && layout.orient == "" {
 		start := bytes.TrimSpace(l.Text)
 		if layout.isJSONLines && !f.isOnlyFile || !bytes.HasPrefix(start, []byte("{")) {

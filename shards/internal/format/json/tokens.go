@@ -83,6 +83,7 @@ func (s *tokenReader) entries(yield func(key string) bool) {
 	open := s.peek()
 	if open != '{' && open != '[' {
 		s.fail(fault.Optionf("expected a JSON array or object containing the rows; check Options.Field and Options.Orient"))
+		return
 	}
 	s.expect(open)
 	for first := true; s.peek() != open+2; first = false {
