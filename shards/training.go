@@ -1,6 +1,7 @@
 package shards
 
 import (
+	"cmp"
 	"errors"
 	"os"
 	"slices"
@@ -10,6 +11,7 @@ import (
 	"github.com/shardfeed/shardfeed/internal/remote/redact"
 	"github.com/shardfeed/shardfeed/shards/internal/discover"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
+	"github.com/shardfeed/shardfeed/shards/internal/format/arrow"
 	"github.com/shardfeed/shardfeed/shards/internal/scan"
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
@@ -185,7 +187,8 @@ func previewFiles(path string, found *discover.Found, opts Options, maxFiles int
 // hasComparableTypes reports whether the files that were found at path may be a held-out split of a table whose types
 // can differ between splits. An index keeps the types that it was built with.
 func hasComparableTypes(path string, found *discover.Found, split string) bool {
-	isTable := found.Shards != nil || found.Format != nil && slices.Contains([]string{"csv", "jsonl", "parquet", "arrow"}, found.Format.Name)
+	f := cmp.Or(found.Format, arrow.Format)
+	isTable := f.RichTypes || f.Takes&(format.TakesCSV|format.TakesJSON) != 0
 	if found.Index != nil || !isTable {
 		return false
 	} else if split == "" || split == discover.EveryFile {

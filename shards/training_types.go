@@ -38,7 +38,7 @@ func (o *Options) inheritTypes(path string, found *discover.Found, train trainin
 		return nil
 	}
 	c := &typeComparison{path: redact.Path(path), trained: map[string]format.Column{}}
-	c.isCSV = found.Format != nil && found.Format.Name == "csv"
+	c.isCSV = found.Format != nil && found.Format.Takes&format.TakesCSV != 0
 	c.mayFail = train.isSameTable(columnNames(own.Types), columnNames(preview.Types))
 	wanted := o.cacheOptions().FormatOptions(&format.Format{}).Wanted
 	for _, column := range preview.Types {
@@ -149,7 +149,7 @@ func (c *typeComparison) compareColumn(own, trained format.Column) format.Wideni
 		}
 	case own.Kind == ipcfile.Text && isNumber(trained):
 		if c.isCSV {
-			advice = "to read it as text, set its type to string in Options.Types for all splits; " +
+			advice = "to read it as text, as IDs with leading zeros require, set its type to string in Options.Types for all splits; " +
 				"if the text marks missing values, list it in the csv setting na_values"
 		}
 	default:

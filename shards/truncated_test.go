@@ -105,7 +105,7 @@ func truncationCases(t *testing.T) []truncationCase {
 		{name: "gpt2.bin", content: sample("tokens/gpt2.bin"), opts: shards.Options{Tokens: 2}},
 		{name: "raw.bin", content: strings.Repeat("\x01\x02", 50), opts: tokens, isValidPrefix: func(start string) bool { return len(start)%2 == 0 }},
 		{name: "list.json", content: "[" + strings.Repeat(`{"a": 1.5, "b": "été", "c": [true]},`+"\n", 9) + `{"a": 2, "b": "", "c": []}]`},
-		{name: "columns.json", content: `{"a": [1, 2, 3, 4, 5, 6], "b": ["u", "v", "w", "x", "y", "z"]}`},
+		{name: "columns.json", content: `{"a": [1, 2, 3, 4, 5, 6], "b": ["u", "v", "w", "x", "y", "z"]}`, opts: shards.Options{Orient: "columns"}},
 		{
 			name: "a.jsonl", content: strings.Repeat(`{"a": -1.5e3, "b": "été \u00e9", "c": [true, false]}`+"\n", 10),
 			isValidPrefix: func(start string) bool { return strings.HasSuffix(strings.TrimSpace(start), "}") },

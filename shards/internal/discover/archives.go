@@ -16,7 +16,6 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/discover/filelist"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 	"github.com/shardfeed/shardfeed/shards/internal/format/all"
-	"github.com/shardfeed/shardfeed/shards/internal/format/array"
 	"github.com/shardfeed/shardfeed/shards/internal/format/folder"
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
@@ -27,7 +26,7 @@ func (s *search) mayHaveSplitsInside(ctx context.Context, splits splitFiles) boo
 		return false
 	}
 	f, _, err := all.Choose(ctx, splits[splits.names()[0]], s.Format) // the caller reports the unknown split instead
-	return err == nil && (f.ZippedFolder || f == array.NPZ)
+	return err == nil && (f.ZippedFolder || f.ZippedArrays)
 }
 
 // searchMembers implements selectMembers, without the cache.

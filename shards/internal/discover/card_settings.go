@@ -66,7 +66,7 @@ func changesRows(f *format.Format, key, value string) bool {
 	case "keep_linebreaks":
 		return f.Unparsed && !strings.EqualFold(value, "false")
 	case "filters":
-		return f.Name == "parquet" || f.Folder || f.ZippedFolder
+		return f.RichTypes && !f.Native || f.Folder || f.ZippedFolder
 	}
 	return false
 }

@@ -9,7 +9,6 @@ import (
 
 	"github.com/shardfeed/shardfeed/shards/internal/discover/filelist"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
-	"github.com/shardfeed/shardfeed/shards/internal/format/array"
 	"github.com/shardfeed/shardfeed/shards/internal/format/arrow"
 	"github.com/shardfeed/shardfeed/shards/internal/format/folder"
 	"github.com/shardfeed/shardfeed/shards/internal/index"
@@ -287,7 +286,7 @@ func (s *search) findInConfig(ctx context.Context, c config, seen map[string]boo
 	if f.ZippedFolder {
 		return &d, s.selectMembers(ctx, &d, splits, unknownSplit)
 	}
-	if f == array.NPZ {
+	if f.ZippedArrays {
 		if err := s.selectArrays(ctx, &d, unknownSplit); err != nil {
 			return nil, err
 		}

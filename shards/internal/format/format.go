@@ -69,6 +69,9 @@ type Format struct {
 	// ZippedFolder indicates that the files are archives whose members form a Folder. See Options.Members.
 	ZippedFolder bool
 
+	// ZippedArrays indicates that each file is a zip archive of arrays, whose names may denote splits.
+	ZippedArrays bool
+
 	// Archive indicates that each row is assembled from several archive members, so a null means that a member is
 	// missing.
 	Archive bool

@@ -122,7 +122,8 @@ func Matrix(name string, columns []batch.Field, members []int) (batch.Field, err
 		c := columns[i]
 		if c.Ragged() {
 			return f, fault.Optionf("shards: Options.Matrices: matrix %q cannot include variable-length column %v; "+
-				"leave the column out of the matrix or, if it contains text, use Options.Types to read it as a category or to hash it", name, c)
+				"leave the column out of the matrix or, if it contains text, use Options.Types to read it as a category or to hash it; "+
+				"if it contains numbers with leading zeros, which CSV files keep as text, set its type to int64", name, c)
 		}
 		if c.Type != f.Type || c.Type >= batch.Float16 {
 			f.Type = batch.Float32

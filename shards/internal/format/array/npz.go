@@ -48,13 +48,14 @@ func (s *checksumReader) Read(b []byte) (int, error) {
 
 // NPZ is the format of numpy.savez: a zip archive with one array per column.
 var NPZ = &format.Format{
-	Name:     "npz",
-	Version:  Version,
-	Suffixes: []string{".npz"},
-	Sniff:    func(head []byte) bool { return bytes.HasPrefix(head, []byte("PK\x03\x04")) },
-	Open:     openAllNPZ,
-	Footers:  true,
-	Flat:     format.Always,
+	Name:         "npz",
+	Version:      Version,
+	Suffixes:     []string{".npz"},
+	Sniff:        func(head []byte) bool { return bytes.HasPrefix(head, []byte("PK\x03\x04")) },
+	Open:         openAllNPZ,
+	Footers:      true,
+	ZippedArrays: true,
+	Flat:         format.Always,
 }
 
 func openAllNPZ(ctx context.Context, set *format.Set) ([]format.Part, error) {
