@@ -46,14 +46,19 @@ type Collector struct {
 
 type nameSet struct {
 	sync.RWMutex
-	names map[string]struct{}
+	names map[string]spellingSet // the spellings of the files in which each name occurs
 }
+
+// spellingSet is a bit set of format.Spelling values.
+type spellingSet uint8
+
+func (s spellingSet) has(spelling format.Spelling) bool { return s&(1<<spelling) != 0 }
 
 // NewCollector returns a Collector for the columns in r.Categories.
 func NewCollector(r Options) *Collector {
 	all := &Collector{missing: r.Missing, columns: map[string]*nameSet{}}
 	for column := range r.Categories {
-		all.columns[column] = &nameSet{names: map[string]struct{}{}}
+		all.columns[column] = &nameSet{names: map[string]spellingSet{}}
 	}
 	return all
 }
@@ -78,7 +83,7 @@ func (all *Collector) AddBlock(part *Seen, columns []format.Column) error {
 				inPart[string(name)] = true
 				part.numNames++
 			}
-			if _, ok := set.names[string(name)]; !ok {
+			if !set.names[string(name)].has(c.Spelling) {
 				unknown = append(unknown, string(name))
 			}
 			return 0, nil
@@ -89,7 +94,7 @@ func (all *Collector) AddBlock(part *Seen, columns []format.Column) error {
 			_, _ = note([]byte(missing)) // cannot fail
 		}
 		set.RUnlock()
-		if err := cmp.Or(err, all.add(c.Name, unknown)); err != nil {
+		if err := cmp.Or(err, all.add(c.Name, unknown, c.Spelling)); err != nil {
 			return err
 		}
 	}
@@ -99,7 +104,7 @@ func (all *Collector) AddBlock(part *Seen, columns []format.Column) error {
 // AddLogged adds the names of a part that was read earlier.
 func (all *Collector) AddLogged(part *Seen) error {
 	for column, names := range part.Names {
-		if err := all.add(column, slices.Collect(maps.Keys(names))); err != nil {
+		if err := all.add(column, slices.Collect(maps.Keys(names)), part.Spelling); err != nil {
 			return err
 		}
 	}
@@ -107,7 +112,7 @@ func (all *Collector) AddLogged(part *Seen) error {
 }
 
 // add adds names to a column, and returns an error if one is invalid or a limit is exceeded.
-func (all *Collector) add(column string, names []string) error {
+func (all *Collector) add(column string, names []string, spelling format.Spelling) error {
 	set := all.columns[column]
 	if set == nil || len(names) == 0 {
 		return nil
@@ -117,6 +122,7 @@ func (all *Collector) add(column string, names []string) error {
 	const advice = "give it the type hash:N in Options.Types instead, such as hash:1000000"
 	for _, name := range names {
 		if _, ok := set.names[name]; ok {
+			set.names[name] |= 1 << spelling
 			continue
 		}
 		switch {
@@ -127,20 +133,36 @@ func (all *Collector) add(column string, names []string) error {
 		case all.nameBytes.Add(int64(len(name))) > maxNameBytes:
 			return fault.Optionf("with column %q, the names of all categories exceed %d MiB; %s", column, maxNameBytes>>20, advice)
 		}
-		set.names[name] = struct{}{}
+		set.names[name] = 1 << spelling
 	}
 	return nil
 }
 
-// Undeclared returns the sorted, canonical names of a column's values that are not in declared under any spelling. Call it
-// after all names have been added.
+// Undeclared returns the sorted, canonical names of a column's values that are not in declared under any spelling. A CSV
+// cell follows the spelling of its own file, unless spelling is Verbatim. Call it after all names have been added.
 func (all *Collector) Undeclared(column string, declared []string, spelling format.Spelling) []string {
-	found := make(map[string]struct{}, len(all.columns[column].names))
-	for name := range all.columns[column].names {
-		found[canonical(name, spelling)] = struct{}{}
+	namesBySpelling := map[format.Spelling][]string{}
+	for name, seenIn := range all.columns[column].names {
+		if spelling == format.Verbatim || seenIn.has(format.Verbatim) {
+			namesBySpelling[spelling] = append(namesBySpelling[spelling], name)
+		}
+		for _, own := range cellSpellings {
+			if spelling != format.Verbatim && seenIn.has(own) {
+				namesBySpelling[own] = append(namesBySpelling[own], name)
+			}
+		}
 	}
-	for _, name := range declared {
-		delete(found, canonical(name, spelling))
+	found := make(map[string]struct{}, len(all.columns[column].names))
+	for own, names := range namesBySpelling {
+		isDeclared := make(map[string]bool, len(declared))
+		for _, name := range declared {
+			isDeclared[canonical(name, own)] = true
+		}
+		for _, name := range names {
+			if name = canonical(name, own); !isDeclared[name] {
+				found[name] = struct{}{}
+			}
+		}
 	}
 	names := slices.Collect(maps.Keys(found))
 	format.SortCategories(names)
