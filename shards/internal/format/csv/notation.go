@@ -17,7 +17,8 @@ import (
 // listName matches the names of columns in which a value such as 8,20 is a list of two integers.
 var listName = lazy.Regexp(`(?i)(^|[^a-z])(labels?|tags|ids|indices|classes|categories)$`)
 
-// showDecimalCommas reports whether the rows contain numbers with decimal commas, and none with a decimal point.
+// showDecimalCommas reports whether the rows contain numbers with decimal commas, and none with a decimal point. It
+// returns false if the commas of any column may separate the items of lists.
 func (rows headRows) showDecimalCommas() bool {
 	containsComma := func(field []byte) bool { return bytes.IndexByte(field, ',') >= 0 }
 	if !slices.ContainsFunc(rows, func(row headRow) bool { return slices.ContainsFunc(row.fields, containsComma) }) {
@@ -32,11 +33,29 @@ func (rows headRows) showDecimalCommas() bool {
 		}
 	}
 	for i, name := range rows[0].fields {
+		if columns[i].textCount == 0 && rows.mayHaveLists(i) {
+			return false
+		}
 		if listName().Match(bytes.TrimSpace(name)) {
 			columns[i] = columnStats{}
 		}
 	}
 	return decimalMarks(columns) == hasComma
+}
+
+// mayHaveLists reports whether a column has values such as 3,1 and 3,10, which differ as lists, but not as numbers. A
+// program writes either a fixed number of decimal places, or no trailing zeros other than that of 12,0.
+func (rows headRows) mayHaveLists(column int) bool {
+	widths, hasTrailingZero := map[int]bool{}, false
+	for _, row := range rows[1:] {
+		if column >= len(row.fields) || !isNumericField(row.fields[column]) || bytes.ContainsAny(row.fields[column], "eEiI") {
+			continue // an exponent or infinity says nothing about the decimal places
+		}
+		_, fraction, _ := bytes.Cut(bytes.TrimSpace(row.fields[column]), []byte(","))
+		widths[len(fraction)] = true
+		hasTrailingZero = hasTrailingZero || len(fraction) > 1 && fraction[len(fraction)-1] == '0'
+	}
+	return hasTrailingZero && len(widths) > 1
 }
 
 // decimalMarks returns the marks that the numbers in columns show to be decimal marks.
