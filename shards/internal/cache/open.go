@@ -166,6 +166,7 @@ func (d *dataset) openTable(ctx context.Context, opts Options) (_ mapped.Reader,
 	if err != nil {
 		return nil, fmt.Errorf("shards: %w", err)
 	}
+	opts.NoteFillCorrection(ctx, d.format)
 	opts.Read = opts.ReadOptions(d.format)
 	opts.Read.Order = format.ColumnOrder(keys)
 	opts.Read.Classes = retype.ClassNames(types, d.meta.Categories)

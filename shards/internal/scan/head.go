@@ -199,6 +199,7 @@ func (s *Stream) newSchema(firstFile string) *streamSchema {
 // buildSchema builds the stream's schema from a sample of the first rows of u, the index (if any) and the user's
 // options. It returns an error if a selected column is missing or unreadable.
 func (s *Stream) buildSchema(sample *schemaSample, u *Unit) (*streamSchema, error) {
+	s.Options.NoteFillCorrection(s.ctx, s.Format)
 	h := s.newSchema(u.path)
 	h.firstFileColumns = slices.Clone(sample.types)
 	keys, err := cache.FindKeys(s.ctx, s.Path, s.Index, s.Options, sample.types)

@@ -138,6 +138,7 @@ type dataset struct {
 	firstRowsMatch, firstRowsDiffer bool
 	isHeaderless                    bool              // whether the files are Spark output without a header row
 	largeNumberTraits               map[string]traits // the value traits of columns whose large or padded numbers affect all files
+	textColumns                     map[string]bool   // the columns that contain text in any sampled file
 	shared                          format.SharedCSV  // the result of an earlier compareFiles call on the whole dataset
 
 	mutex    sync.Mutex
@@ -251,6 +252,10 @@ func (s *dataset) compareFiles(ctx context.Context, set *format.Set) error {
 	s.largeNumberTraits = byName
 	if s.isHeaderless {
 		s.largeNumberTraits = byPosition
+	}
+	s.textColumns = map[string]bool{}
+	for column, all := range s.largeNumberTraits {
+		s.textColumns[column] = all&hasText != 0
 	}
 	maps.DeleteFunc(s.largeNumberTraits, func(_ string, t traits) bool { return t&(hasLarge|hasLeadingZeros) == 0 || t&hasText != 0 })
 	return err

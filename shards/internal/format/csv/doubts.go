@@ -31,9 +31,9 @@ func (t *rowReader) doubtf(line int, message string, args ...any) error {
 }
 
 // addDoubt keeps an error for checkStructure, unless there already is one. The comparison of a dataset's files may
-// resolve a doubt, so finding one must not stop it.
+// resolve a doubt, so finding one must not stop it. An old index has settled every doubt in favor of the default reading.
 func (t *rowReader) addDoubt(line int, message string, args ...any) {
-	if t.doubt == nil {
+	if t.doubt == nil && !t.csv.set.isOldIndex {
 		t.doubt = t.doubtf(line, message, args...)
 	}
 }

@@ -14,7 +14,7 @@ func (t *rowReader) inferColumnType(ctx context.Context, name string, all traits
 	if set.isOldIndex { // the index has stored the type
 		c.typ, c.fault = all.fieldType(), nil
 	} else if _, isDeclared := set.types[name]; !isDeclared && set.wanted.Has(name) {
-		t.noteChangedType(ctx, all)
+		t.noteChangedType(ctx, name, all)
 	}
 	c.allowed = c.typ.allowedTraits()
 	if c.typ == typeFloat {
@@ -32,8 +32,9 @@ func (t *rowReader) inferColumnType(ctx context.Context, name string, all traits
 }
 
 // noteChangedType records a correction if v0.12.0 gave another type to a column whose values have the traits all.
-func (t *rowReader) noteChangedType(ctx context.Context, all traits) {
+func (t *rowReader) noteChangedType(ctx context.Context, name string, all traits) {
 	switch typ := all.fieldType(); {
+	case t.csv.set.textColumns[name] && !t.csv.set.mode.Streamed: // another file has always made the column text
 	case typ != typeText && all.isPaddedID():
 		format.NoteCorrection(ctx, "a CSV column of zero-padded IDs such as 007 is now text")
 	case typ == typeFloat && all&hasComma != 0 && t.notation.decimal == 0 && t.separator == '\t':

@@ -25,6 +25,7 @@ func TestDoubtsAndTheirAdvice(t *testing.T) {
 		{"en,de\ndog,Hund\nen,de\n", "header=0", `en["dog" "en"] de["Hund" "de"]`},
 		{"k,n\na,11\nb,20\nTotal,31\n", "skipfooter=1", `k["a" "b"] n[11 20]`},
 		{"k,n\na,11\nb,20\nTotal,31\n", "skipfooter=0", `k["a" "b" "Total"] n[11 20 31]`},
+		{"k,n\na,11\nb,20\nSubtotal,31\nc,7\nSubtotal,7\nTotal,38\n", "skipfooter=1", `k["a" "b" "Subtotal" "c" "Subtotal"] n[11 20 31 7 7]`},
 		{"k;n\na;1,5\nb;2,25\nSumme;3,75", "skipfooter=1", `k["a" "b"] n[1.5 2.25]`},
 		{"id,n,mean\n1,10,0.5\n2,30,0.7\nAll,40,0.65\n", "skipfooter=1", `id[1 2] n[10 30] mean[0.5 0.7]`},
 		{"k,n\na,33.3\nb,33.3\nc,33.3\nTotal,100.0\n", "skipfooter=1", `k["a" "b" "c"] n[33.3 33.3 33.3]`},
