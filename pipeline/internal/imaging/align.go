@@ -20,8 +20,7 @@ import (
 // The aligner warns if they are not cropped and flipped like that image.
 type aligner struct {
 	columns    []shards.Column // the columns that are checked in each row
-	boxColumns []shards.Column // the columns that are named like boxes, which are checked in every row
-	boxHolders []shards.Column // boxColumns, and the columns whose values may have such fields
+	boxHolders []*boxHolder    // the columns that are named like boxes, or whose values may have such fields
 	decoders   map[string]images.Decoder
 	primary    string            // the column of the primary image, or "" if there is none
 	whole      bool              // whether each column contains serialized values, which may be nested (Options.Whole)
@@ -51,12 +50,10 @@ func newAligner(cfg Config, columns []shards.Column, decoders map[string]images.
 		if c.Kind == "image" || decoders[c.Name].Mode == images.Labels {
 			continue
 		}
-		isNamedLikeBoxes := mayNameCoordinates(c.Name)
-		if isNamedLikeBoxes {
-			a.boxColumns = append(a.boxColumns, c)
-		}
-		if isNamedLikeBoxes || c.Kind != "number" {
-			a.boxHolders = append(a.boxHolders, c)
+		if isNamedLikeBoxes := mayNameCoordinates(c.Name); isNamedLikeBoxes || c.Kind != "number" {
+			holder := &boxHolder{Column: c}
+			holder.expectsBoxes.Store(isNamedLikeBoxes)
+			a.boxHolders = append(a.boxHolders, holder)
 		}
 	}
 	return a
@@ -98,23 +95,21 @@ func (a *aligner) measureRow(encoded *batch.Batch, row int) Frames {
 	}
 	f := Frames{aligner: a, rowImages: a.rowImages(encoded, row)}
 	// Searching the values for masks and coordinates is slow. After this many rows, only the first row of each
-	// batch is searched.
+	// batch is searched, except in the columns that are expected to have boxes.
 	const inspectedRows = 1000
 	searchesValues := row == 0 || a.inspected.Add(1) <= inspectedRows
 	comparesImages := len(f.rowImages) > 1
 	sharesCrops := len(a.cropKeys) > 0
-	boxColumns := a.boxColumns
-	if searchesValues {
-		boxColumns = a.boxHolders
-	}
-	if needsSizes := searchesValues || comparesImages || sharesCrops || len(boxColumns) > 0; !needsSizes {
+	boxes := a.searchBoxes(encoded, row, searchesValues)
+	hasBoxes := len(boxes.names) > 0
+	if needsSizes := searchesValues || comparesImages || sharesCrops || hasBoxes; !needsSizes {
 		return f
 	}
 	for i, each := range f.rowImages {
 		f.rowImages[i].size = uprightSize(each.file)
 	}
-	if len(boxColumns) > 0 {
-		if f.Err = a.checkBoxes(f, encoded, row, boxColumns); f.Err != nil {
+	if hasBoxes {
+		if f.Err = a.checkBoxes(f, encoded.Samples[row], boxes); f.Err != nil {
 			return f
 		}
 	}

@@ -6,7 +6,9 @@ import (
 	"fmt"
 	"image"
 	"math"
+	"slices"
 	"strconv"
+	"sync/atomic"
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/base/fault"
@@ -61,21 +63,39 @@ func changeOf(d images.Decoder, size image.Point, sample int) geometryChange {
 	return change
 }
 
-// checkBoxes returns an error if a row has boxes that no longer match its image after decoding. It searches the given
-// columns.
-func (a *aligner) checkBoxes(f Frames, encoded *batch.Batch, row int, columns []shards.Column) error {
-	primary, sample := f.primaryImage(), encoded.Samples[row]
+// A boxHolder is a column that may contain boxes.
+type boxHolder struct {
+	shards.Column
+	// expectsBoxes is set if the column's name or one of its values so far suggests boxes. Every row is then searched.
+	expectsBoxes atomic.Bool
+}
+
+// searchBoxes collects the coordinates in one row. Unless searchesAll is set, it skips the columns that are not
+// expected to have boxes.
+func (a *aligner) searchBoxes(encoded *batch.Batch, row int, searchesAll bool) (search boxSearch) {
+	for _, c := range a.boxHolders {
+		if !searchesAll && !c.expectsBoxes.Load() {
+			continue
+		}
+		search.suggestsBoxes = c.expectsBoxes.Load()
+		search.addColumn(c.Column, encoded.Column(c.Name).Row(row).Data, a.whole)
+		if search.suggestsBoxes {
+			c.expectsBoxes.Store(true)
+		}
+	}
+	return search
+}
+
+// checkBoxes returns an error if search has found boxes that no longer match the row's image after decoding.
+func (a *aligner) checkBoxes(f Frames, sample int, search boxSearch) error {
+	primary := f.primaryImage()
 	change := changeOf(a.decoders[primary.column], primary.size, sample)
 	if change == (geometryChange{}) {
 		return nil
 	}
-	search := boxSearch{numbers: map[string][]float64{}}
-	for _, c := range columns {
-		search.addColumn(c, encoded.Column(c.Name).Row(row).Data, a.whole)
-	}
 	name, numbers := search.coordinates()
 	isScaledOnly := !change.cropped && !change.flipped
-	if name == "" || isScaledOnly && areFractions(numbers) {
+	if name == "" || areDegrees(numbers) || isScaledOnly && (areFractions(numbers) || areOutside(numbers, primary.size)) {
 		return nil
 	}
 	problem := fmt.Sprintf("column %q contains coordinates, which would no longer match the image in column %q "+
@@ -106,10 +126,59 @@ func areFractions(numbers []float64) bool {
 	return fractions >= 2*larger
 }
 
+// areDegrees reports whether coordinates can only be longitudes and latitudes, which do not refer to the image at all.
+// They must form a single box that is negative on one whole axis. Padding differs in that it repeats one value.
+func areDegrees(numbers []float64) bool {
+	if len(numbers) != 4 || slices.Min(numbers) < -180 || slices.Max(numbers) > 180 {
+		return false
+	}
+	isNegative := func(from, to float64) bool { return from != to && max(from, to) < -1 } // -1 to 1 may span the image
+	return isNegative(numbers[0], numbers[2]) || isNegative(numbers[1], numbers[3])
+}
+
+// areOutside reports whether coordinates lie so far outside an image of the given size that they cannot be its pixels,
+// and resizing keeps them right. For example, the boxes of LayoutLM range from 0 to 1000.
+func areOutside(numbers []float64, size image.Point) bool {
+	const minMargin = 8 // a box in pixels may extend slightly beyond its image
+	limit := func(side int) float64 { return float64(side + max(side/10, minMargin)) }
+	shortLimit, longLimit := limit(min(size.X, size.Y)), limit(max(size.X, size.Y))
+
+	// The data does not say which axis comes first, so corners are outside only if they fit in neither order.
+	if first, second, ok := farthestCorner(numbers); ok && (min(first, second) > shortLimit || max(first, second) > longLimit) {
+		return true
+	}
+	var negatives []float64
+	tooLarge := 0
+	for _, v := range numbers {
+		if v > longLimit {
+			tooLarge++
+		} else if v < -2*minMargin {
+			negatives = append(negatives, v)
+		}
+	}
+	// One negative value, such as -100, may be padding. One large number in five may be the class of a box.
+	return len(slices.Compact(negatives)) > 1 || 4*tooLarge >= len(numbers)
+}
+
+// farthestCorner returns the largest coordinate on each axis. ok is false unless numbers can be a list of boxes that
+// each consist of two corners.
+func farthestCorner(numbers []float64) (first, second float64, ok bool) {
+	for box := range slices.Chunk(numbers, 4) {
+		if len(box) < 4 || box[0] > box[2] || box[1] > box[3] {
+			return 0, 0, false
+		}
+		first, second = max(first, box[2]), max(second, box[3])
+	}
+	return first, second, true
+}
+
 // boxSearch collects the numbers of one row's columns and fields that are named like coordinates.
 type boxSearch struct {
 	names   []string // the keys of numbers, in the order of the row
 	numbers map[string][]float64
+	// suggestsBoxes is set if other rows of the current column may have boxes, even if this one has none. That is so if
+	// a field is named like coordinates, or the value is an empty list, which hides the fields of its elements.
+	suggestsBoxes bool
 }
 
 // coordinates returns the name of the first field with boxes or keypoints, and the numbers of all such fields. The name
@@ -147,6 +216,10 @@ func (s *boxSearch) add(name string, numbers ...float64) {
 	if _, ok := s.numbers[name]; !ok {
 		s.names = append(s.names, name)
 	}
+	if s.numbers == nil {
+		s.numbers = map[string][]float64{}
+	}
+	s.suggestsBoxes = true
 	s.numbers[name] = append(s.numbers[name], numbers...)
 }
 
@@ -191,12 +264,15 @@ func (s *boxSearch) addValues(name string, values []byte, depth int) {
 		case value.JSON, value.Text, value.Bytes:
 			s.addText(name, body, depth+1)
 		case value.List, value.Fixed:
+			s.suggestsBoxes = s.suggestsBoxes || depth == 0 && len(body) == 0
 			s.addValues(name, body, depth+1)
 		case value.Struct, value.Pair:
 			for len(body) > 0 { // keys and values alternate
 				_, key, afterKey, _ := value.Next(body)
 				_, _, body, _ = value.Next(afterKey)
-				s.addValues(name+"."+string(key), afterKey[:len(afterKey)-len(body)], depth+1)
+				field := name + "." + string(key)
+				s.suggestsBoxes = s.suggestsBoxes || mayNameCoordinates(field)
+				s.addValues(field, afterKey[:len(afterKey)-len(body)], depth+1)
 			}
 		}
 		values = rest
