@@ -123,16 +123,23 @@ func TestBoxesNeverStayBehind(t *testing.T) {
 		images pipeline.Images
 		stops  bool
 	}{
-		"resized":           {list("bbox", 8, 8, 16, 16), resize, true},
-		"flipped":           {list("gtBoxes", 8, 8, 16, 16), flip, true},
-		"cropped fractions": {list("bbox", 0.5, 0.5, 0.2, 0.2), crop, true},
-		"keypoints":         {list("keypoints", 8, 8, 3, 4), resize, true},
-		"sides":             {scalars("xmin", "ymin", "xmax", "ymax"), resize, true},
-		"corners":           {scalars("x1", "y1", "x2", "y2"), resize, true},
-		"JSON":              {text("objects", `[{"mask": [1], "box": {"x": 3, "y": 4, "w": 5, "h": 6}}]`), resize, true},
-		"XML":               {text("xml", "<a><bndbox><xmin>3</xmin><ymin>4</ymin></bndbox></a>"), resize, true},
-		"augmented":         {text("objects", `{"bbox": [1, 2, 3, 4]}`), pipeline.Images{Augment: geometricAugmentations}, true},
+		"resized":             {list("bbox", 8, 8, 16, 16), resize, true},
+		"flipped":             {list("gtBoxes", 8, 8, 16, 16), flip, true},
+		"cropped fractions":   {list("bbox", 0.5, 0.5, 0.2, 0.2), crop, true},
+		"keypoints":           {list("keypoints", 8, 8, 3, 4), resize, true},
+		"sides":               {scalars("xmin", "ymin", "xmax", "ymax"), resize, true},
+		"corners":             {scalars("x1", "y1", "x2", "y2"), resize, true},
+		"JSON":                {text("objects", `[{"mask": [1], "box": {"x": 3, "y": 4, "w": 5, "h": 6}}]`), resize, true},
+		"XML":                 {text("xml", "<a><bndbox><xmin>3</xmin><ymin>4</ymin></bndbox></a>"), resize, true},
+		"augmented":           {text("objects", `{"bbox": [1, 2, 3, 4]}`), pipeline.Images{Augment: geometricAugmentations}, true},
+		"slightly outside":    {list("bbox", -2, -3, 18, 19), resize, true},
+		"padded":              {list("bbox", 8, 8, 16, 16, -100, -100, -100, -100), resize, true},
+		"with a class":        {list("bbox", 8, 8, 16, 16, 80), resize, true},
+		"flipped thousandths": {list("bbox", 100, 200, 900, 950), flip, true},
 
+		"thousandths":       {list("bbox", 100, 200, 900, 950), resize, false},
+		"longitudes":        {list("bbox", -73.99, 4.7, -73.98, 4.8), crop, false},
+		"far negative":      {list("bbox", -500, -400, 10, 10), resize, false},
 		"same size":         {list("bbox", 8, 8, 16, 16), pipeline.Images{Height: 16, Width: 16}, false},
 		"only converted":    {list("bbox", 8, 8, 16, 16), pipeline.Images{Type: batch.Float32}, false},
 		"resized fractions": {list("boxes", 7, 0.5, 0.5, 0.2, 0.2), resize, false},
@@ -154,16 +161,63 @@ func TestBoxesNeverStayBehind(t *testing.T) {
 	}
 }
 
+// On a page of 762 by 1000 pixels, only the shorter side shows that coordinates up to 1000 are not pixels.
+func TestBoxesAreComparedWithBothSides(t *testing.T) {
+	page := batch.Ragged("photo", [][]byte{pngFile(t, image.NewGray(image.Rect(0, 0, 762, 1000)))})
+	for right, stops := range map[float32]bool{700: true, 900: false} {
+		path := writeShards(t, page, batch.Ragged("bbox", [][]float32{{100, 200, right, 950}}))
+		cfg := pipeline.Config{Images: pipeline.Images{Height: 8, Width: 8, Crop: "whole"}}
+		if _, err := firstValues(t, path, "photo", cfg); stops != (err != nil) {
+			t.Errorf("right side at %v: got error %v, want one: %t", right, err, stops)
+		}
+	}
+}
+
+func TestNestedBoxesAreFoundInLateRow(t *testing.T) {
+	const rows = 1600
+	photos := batch.Ragged("photo", slices.Repeat([][]byte{pngFile(t, image.NewGray(image.Rect(0, 0, 4, 4)))}, rows))
+	for empty, filled := range map[string]string{
+		`{"bbox": []}`:   `{"bbox": [[1, 2, 3, 4]]}`,
+		`{"bbox": null}`: `{"bbox": [1, 2, 3, 4]}`,
+		`[]`:             `[{"bbox": [1, 2, 3, 4]}]`,
+	} {
+		objects := slices.Repeat([][]byte{[]byte(empty)}, rows)
+		objects[1203] = []byte(filled)
+		cfg := pipeline.Config{Order: "sequential", BatchSize: 8, Images: pipeline.Images{Height: 2, Width: 2}}
+		var err error
+		for _, err = range openPath(t, writeShards(t, photos, batch.Ragged("objects", objects)), cfg).Epoch(t.Context(), 0, 0) {
+			if err != nil {
+				break
+			}
+		}
+		if err == nil || !strings.Contains(err.Error(), `"objects.bbox" contains coordinates`) {
+			t.Errorf("among %s: got error %v, want one about coordinates", empty, err)
+		}
+	}
+}
+
 // v0.12.0 converted masks to colors, so its states stop. They lack the fingerprint that current states have.
 func TestOldStateStopsIfMaskIsRecognized(t *testing.T) {
 	path := writeShards(t, gradientImages(t, "photo", 4, 2, 2), grayImages(t, "mask", 4, 2, 2))
-	p := openPath(t, path, pipeline.Config{BatchSize: 1})
-	saved := p.Cursor(batch.Step{Index: 1})
-	if _, _, err := p.Resume(saved); err != nil {
-		t.Fatal(err)
-	}
-	_, saved.Order, _ = fingerprint.Cut(saved.Order)
-	if _, _, err := p.Resume(saved); err == nil || !strings.Contains(err.Error(), "now read as labels") {
-		t.Errorf("got error %v, want one about the masks", err)
+	whole := shards.Options{Whole: true}
+	for name, c := range map[string]struct {
+		cfg  pipeline.Config
+		want string // part of the error, or "" if the state resumes
+	}{
+		"batches":        {pipeline.Config{}, "now read as labels"},
+		"converted rows": {pipeline.Config{Options: whole, Images: pipeline.Images{Type: batch.Float32}}, "now read as labels"},
+		"following rows": {pipeline.Config{Options: whole, Images: pipeline.Images{Columns: optionsByColumn{"photo": {Flip: true}}}}, "with its image"},
+		"unchanged rows": {pipeline.Config{Options: whole, Images: pipeline.Images{Height: 1, Width: 1}}, ""},
+	} {
+		c.cfg.BatchSize = 1
+		p := openPath(t, path, c.cfg)
+		saved := p.Cursor(batch.Step{Index: 1})
+		if _, _, err := p.Resume(saved); err != nil {
+			t.Fatal(err)
+		}
+		_, saved.Order, _ = fingerprint.Cut(saved.Order)
+		if _, _, err := p.Resume(saved); (err != nil) != (c.want != "") || err != nil && !strings.Contains(err.Error(), c.want) {
+			t.Errorf("%s: got error %v, want %q", name, err, c.want)
+		}
 	}
 }

@@ -7,6 +7,7 @@ import (
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/base/fault"
 	"github.com/shardfeed/shardfeed/internal/rows/imagekind"
+	"github.com/shardfeed/shardfeed/internal/value"
 	"github.com/shardfeed/shardfeed/shards"
 )
 
@@ -32,6 +33,9 @@ func (p *Pipeline) hasOneChannel(ctx context.Context, column string) (bool, erro
 				continue
 			}
 			file := b.Column(column).Row(0).Data
+			if p.cfg.Whole {
+				_, file, _, _ = value.Next(file) // a malformed value has no body
+			}
 			isReadable, oneChannel := imagekind.IsReadable(file), imagekind.HasOneChannel(file)
 			b.Release()
 			if isReadable && !oneChannel {

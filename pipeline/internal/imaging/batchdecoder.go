@@ -61,9 +61,17 @@ func NewBatchDecoder(cfg Config, columns []shards.Column) (*BatchDecoder, error)
 	if b.aligner != nil {
 		b.aligner.warnAboutSpatialColumns(columns)
 	}
+	if len(cfg.Images.withMasksFollowingImage(columns).followers) > 0 {
+		b.Corrections = append(b.Corrections, "a mask without its own options is now resized, cropped and flipped with its image")
+	}
 	if cfg.Whole { // there is nothing to decode, so the columns stay as they are
 		b.checkMasks = warnAboutUndecodedMasks(columns, decoders, cfg.Images.Columns, warnings)
 		b.Columns = append(b.Columns, columns...)
+		if isCorrected, err := hasCorrectedMaskRows(cfg, columns, decoders); err != nil {
+			return nil, err
+		} else if isCorrected {
+			b.Corrections = append(b.Corrections, masksCorrection)
+		}
 		return b, nil
 	}
 	if err := b.addDecoders(cfg, columns, decoders, warnings); err != nil {
@@ -104,7 +112,7 @@ func (b *BatchDecoder) addDecoders(cfg Config, columns []shards.Column, decoders
 		*group = append(*group, d)
 	}
 	if len(recognizedMasks) > 0 {
-		b.Corrections = []string{"a column of segmentation masks is now read as labels instead of colors"}
+		b.Corrections = append(b.Corrections, masksCorrection)
 	}
 	b.checkMasks = newMaskCheck(others, cfg.Images.Columns, warnings)
 	// Masks are decoded first, because they need the size from their image's file, which decoding replaces.
