@@ -225,6 +225,15 @@ def test_padded_partition_is_text_in_all_splits_unless_declared(folder):
     assert read(folder, split="train", types={"zip": "int64"}) == [{"id": 0, "zip": 2134}]
 
 
+@pytest.mark.parametrize("ending", ["parquet", "csv"])
+@pytest.mark.filterwarnings("error::UserWarning")
+def test_partition_is_text_if_declared(folder, ending):
+    write_directories(folder, "month", ["01", "12"], ending)
+    rows = [{"id": 0, "month": "01"}, {"id": 1, "month": "12"}]
+    assert read(folder) == [{"id": 0, "month": 1}, {"id": 1, "month": 12}]
+    assert read(folder, types={"month": "string"}) == stream(folder, 2, types={"month": "string"}) == rows
+
+
 def test_null_partition_is_quiet_if_the_files_have_the_column(command, folder):
     write_partitions(folder, "parquet", has_own_column=True)
     assert_reads_quietly(command, folder, [{"id": i, "label": label} for i, label in enumerate([0, 1, None])])

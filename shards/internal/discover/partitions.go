@@ -1,6 +1,7 @@
 package discover
 
 import (
+	"maps"
 	"slices"
 	"strings"
 
@@ -24,7 +25,14 @@ func (s *search) partitionTypes(read, inAllSplits []source.File) map[string]stri
 		}
 	}
 	s.recorder.declaredTypes = declared
-	types := format.ChoosePartitionTypes(read, inAllSplits, declared)
+	requested := map[string]string{} // a copy, because the recorded types must not depend on the options
+	maps.Copy(requested, declared)
+	for column, typ := range s.Format.Types {
+		if typ == "string" {
+			requested[column] = typ
+		}
+	}
+	types := format.ChoosePartitionTypes(read, inAllSplits, requested)
 	for column, typ := range types {
 		if typ == "string" && s.Format.Types[column] == "int64" {
 			delete(types, column)

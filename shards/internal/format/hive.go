@@ -152,7 +152,7 @@ func (s *Set) notePartitionTypes(ctx context.Context, p Part) {
 	for column, typ := range s.PartitionTypes {
 		isInFile := slices.ContainsFunc(p.Columns, func(c Column) bool { return c.Name == column })
 		if typ != "int64" && s.Hashes[column] == 0 && !isInFile {
-			NoteCorrection(ctx, "a partition column now keeps its leading zeros, or has the type that the table's log declares")
+			NoteCorrection(ctx, "a partition column now keeps its leading zeros, or has its declared type")
 		}
 	}
 }

@@ -47,7 +47,7 @@ func (v partitionValues) arePaddedIDs(column string) bool {
 }
 
 // ChoosePartitionTypes returns Options.PartitionTypes for files. inAllSplits also has the files of the other splits.
-// declared holds the types that the log of a table declares, with the names that Options.Types uses.
+// declared holds the types that the log of a table or the user declares, with the names that Options.Types uses.
 func ChoosePartitionTypes(files, inAllSplits []source.File, declared map[string]string) map[string]string {
 	types, everywhere := map[string]string{}, summarizePartitions(inAllSplits)
 	for column, v := range summarizePartitions(files) {
