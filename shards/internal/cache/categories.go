@@ -75,8 +75,8 @@ func (s *scan) findCategories(ctx context.Context, r retype.Options) (map[string
 			format.Warn(ctx, fmt.Sprintf("Options.Types has no effect: there is no column %q", column))
 		}
 		known := all[column]
-		undeclared := found.Undeclared(column, known, spelling)
-		if found.ChangesCodes(column, known, spelling) {
+		undeclared, changesCodes := found.Undeclared(column, known, spelling)
+		if changesCodes {
 			format.NoteCorrection(ctx, "CSV cells such as 12.0 and True now have the categories of 12 and true")
 		}
 		if hasLists[column] { // a list gets no code, so that reading the column fails

@@ -139,45 +139,52 @@ func (all *Collector) add(column string, names []string, spelling format.Spellin
 }
 
 // Undeclared returns the sorted, canonical names of a column's values that are not in declared under any spelling. A CSV
-// cell follows the spelling of its own file, unless spelling is Verbatim. Call it after all names have been added.
-func (all *Collector) Undeclared(column string, declared []string, spelling format.Spelling) []string {
-	namesBySpelling := map[format.Spelling][]string{}
-	for name, seenIn := range all.columns[column].names {
-		if spelling == format.Verbatim || seenIn.has(format.Verbatim) {
-			namesBySpelling[spelling] = append(namesBySpelling[spelling], name)
+// cell follows the spelling of its own file, and any other name follows spelling. changesCodes reports whether a value
+// would get another code verbatim. Call it after all names have been added.
+func (all *Collector) Undeclared(column string, declared []string, spelling format.Spelling) (names []string, changesCodes bool) {
+	seen := all.columns[column].names
+	isDeclared := setOf(declared, format.Verbatim)
+	hasRespelledName := slices.ContainsFunc(declared, mayBeRespelled)
+	verbatim := make([]string, 0, len(seen))
+	for name := range seen {
+		hasRespelledName = hasRespelledName || spelling != format.Verbatim && mayBeRespelled(name)
+		if !isDeclared[name] {
+			verbatim = append(verbatim, name)
 		}
-		for _, own := range cellSpellings {
-			if spelling != format.Verbatim && seenIn.has(own) {
-				namesBySpelling[own] = append(namesBySpelling[own], name)
+	}
+	format.SortCategories(verbatim)
+	if spelling == format.Verbatim || !hasRespelledName { // the usual case, in which there may be millions of names
+		return verbatim, false
+	}
+
+	found := map[string]bool{}
+	for _, own := range cellSpellings {
+		isDeclared = setOf(declared, own)
+		for name, seenIn := range seen {
+			follows := seenIn.has(own) || own == spelling && seenIn.has(format.Verbatim)
+			if name = canonical(name, own); follows && !isDeclared[name] {
+				found[name] = true
 			}
 		}
 	}
-	found := make(map[string]struct{}, len(all.columns[column].names))
-	for own, names := range namesBySpelling {
-		isDeclared := make(map[string]bool, len(declared))
-		for _, name := range declared {
-			isDeclared[canonical(name, own)] = true
-		}
-		for _, name := range names {
-			if name = canonical(name, own); !isDeclared[name] {
-				found[name] = struct{}{}
-			}
-		}
-	}
-	names := slices.Collect(maps.Keys(found))
+	names = slices.Collect(maps.Keys(found))
 	format.SortCategories(names)
-	return names
+	isSame := func(verbatim, name string) bool { return canonical(verbatim, spelling) == name }
+	return names, !slices.EqualFunc(verbatim, names, isSame)
 }
 
-// ChangesCodes reports whether spelling gives any value of a column another code than it would get verbatim.
-func (all *Collector) ChangesCodes(column string, declared []string, spelling format.Spelling) bool {
-	isRespelled := func(name string) bool { return canonical(name, spelling) != name }
-	names := slices.AppendSeq(slices.Clone(declared), maps.Keys(all.columns[column].names))
-	if !slices.ContainsFunc(names, isRespelled) {
-		return false
+// setOf returns the set of the canonical forms of names.
+func setOf(names []string, spelling format.Spelling) map[string]bool {
+	set := make(map[string]bool, len(names))
+	for _, name := range names {
+		set[canonical(name, spelling)] = true
 	}
-	isSame := func(verbatim, name string) bool { return canonical(verbatim, spelling) == name }
-	return !slices.EqualFunc(all.Undeclared(column, declared, format.Verbatim), all.Undeclared(column, declared, spelling), isSame)
+	return set
+}
+
+// mayBeRespelled reports whether a CSV cell with the text name can have another canonical form.
+func mayBeRespelled(name string) bool {
+	return slices.ContainsFunc(cellSpellings, func(spelling format.Spelling) bool { return canonical(name, spelling) != name })
 }
 
 func canonical(name string, spelling format.Spelling) string {
