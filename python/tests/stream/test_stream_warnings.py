@@ -184,11 +184,14 @@ class TestMismatchedColumns:
                 next(iter(loader))
 
     def test_column_with_different_type_keeps_its_values(self, tmp_path, ending):
-        data = Stream(
-            write_mismatched_files(tmp_path, ending, {"made": 1}, {"made": "today"}), lambda row: {"made": row["made"]}
-        )
+        path = write_mismatched_files(tmp_path, ending, {"made": 1}, {"made": "today"})
+        data, first = Stream(path, lambda row: {"made": row["made"]}), 1
+        if ending == "csv":  # its cells have no types, so the 1 is text too
+            with pytest.raises(ValueError, match="specify the column type in types"):
+                read_rows(data)
+            data, first = Stream(path, lambda row: {"made": row["made"]}, types={"made": "string"}), "1"
         with capture_warnings(""):
-            assert [row["made"] for row in read_rows(data)] == [1] * 4 + ["today"] * 4
+            assert [row["made"] for row in read_rows(data)] == [first] * 4 + ["today"] * 4
 
 
 def test_key_missing_from_json_row_is_none(tmp_path):
