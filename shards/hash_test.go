@@ -125,7 +125,11 @@ func namesCSV(t *testing.T, columns, rows, length int) (path string, opts shards
 				fmt.Fprintf(&text, "u%0*d,", length-1, row)
 			}
 		}
-		text.WriteString("y\n")
+		if row < 0 {
+			text.WriteString("y\n")
+		} else {
+			text.WriteString("1\n")
+		}
 	}
 	return inDirectory(t, tree{"a.csv": text.String()}), opts
 }

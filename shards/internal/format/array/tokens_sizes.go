@@ -74,7 +74,8 @@ func (f *tokenFile) compareSize(size int64, metadata string, expected int64) err
 	if size < expected {
 		return f.Err(fault.Optionf("the file is truncated: it has only %d of %d bytes, according to %s; copy the data again", size, expected, metadata))
 	} else if size > expected {
-		return f.Err(fault.Optionf("the file has %d bytes, but %s declares %d; copy or write the data again", size, metadata, expected))
+		return f.Err(fault.Optionf("the file has %d bytes, but %s declares %d, so the data is truncated or was overwritten; "+
+			"copy or write the data again", size, metadata, expected))
 	}
 	return nil
 }

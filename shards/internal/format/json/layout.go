@@ -142,10 +142,11 @@ func transpose(s *tokenReader, emit func([]byte)) {
 	var columns []scanner
 	size := 0
 	for name := range s.entries {
-		if c := s.peek(); c != '{' && c != '[' {
+		first := s.peek()
+		text := s.readValue() // reports a file that ends here as truncated
+		if first != '{' && first != '[' {
 			s.fail(fault.Optionf("column %q is not a JSON array or object; check Options.Orient", name))
 		}
-		text := s.readValue()
 		size += len(text)
 		if size > maxTransposeBytes || len(names) == maxColumns {
 			s.fail(fmt.Errorf("column-oriented JSON is limited to %d bytes and %d columns; save the data as JSON Lines",
