@@ -122,7 +122,7 @@ func layoutWorkloads(t *testing.T) []workload {
 		reading("captions", merge(oneImage, files{"1.txt": "one"}), "data --skip-bad 5", `"name":"text"`),
 		reading("card", merge(twoCSVs, files{"README.md": card}), "data --split train", `"rows":6,`),
 		reading("dataset_cache", files{"toy-train.arrow": arrow, "cache-0123456789.arrow": arrow, "dataset_info.json": "{}"}, "data", `"rows":11,`),
-		reading("unfinished_results", files{"rank-0.jsonl": `{"id":1}` + "\n", ".unfinished": "Run 1\n"}, "data", "unfinished"),
+		refused(reading("unfinished_results", files{"rank-0.jsonl": `{"id":1}` + "\n", ".unfinished": "Run 1\n"}, "data", "unfinished")),
 		reading("energon", files{"0.tar": tarFile("1"), ".nv-meta/split.yaml": "split_parts: {train: [0.tar]}\n"}, "data", `"rows":`),
 		reading("hidden_directory", merge(twoJSONs, files{"_old/c.jsonl": `{"id":9}`}), "data", "not read"),
 		{name: "shards", files: twoCSVs, before: convert, command: inspect + "out/table", expect: `"rows":12,`},
@@ -131,6 +131,12 @@ func layoutWorkloads(t *testing.T) []workload {
 		{name: "by_index", files: twoJSONs, before: []step{{command: "shardfeed index data --out out/data.index"}},
 			command: inspect + "out/data.index", expect: `"rows":8,`},
 	}
+}
+
+// refused returns w as a workload that fails even without a fault.
+func refused(w workload) workload {
+	w.fails = true
+	return w
 }
 
 // tableLogWorkloads reads tables whose log says that a file is outdated.
@@ -146,12 +152,11 @@ func tableLogWorkloads() []workload {
 		reading("delta", deltaTable(""), "data", oneRow),
 		reading("delta_pattern", deltaTable(""), "data/*.parquet", oneRow),
 		reading("delta_partition", deltaTable("y=1/"), "data/y=1/*.parquet", oneRow),
-		reading("hudi", hudi, "data", refusal),
-		reading("iceberg_pattern", iceberg, "data/data/*.parquet", refusal),
+		refused(reading("hudi", hudi, "data", refusal)),
+		refused(reading("iceberg_pattern", iceberg, "data/data/*.parquet", refusal)),
 		reading("spark", spark, "data", oneRow),
 		reading("databricks", databricks, "data/*.parquet", oneRow),
 	}
-	tables[3].fails, tables[4].fails = true, true
 	tables[2].datasetDir, tables[4].datasetDir = "data/y=1", "data/data"
 	return tables
 }

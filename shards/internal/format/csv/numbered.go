@@ -94,7 +94,8 @@ func fitsColumn(value float64, rows [][][]byte, column int) bool {
 		return false
 	}
 	const margin = 4
-	isNear := value >= low-margin*(high-low) && value <= high+margin*(high-low)
+	reach := float64(margin * (high - low))
+	isNear := value >= low-reach && value <= high+reach
 	hasSimilarSize := math.Abs(value) <= margin*max(-low, high) && math.Abs(value)*margin >= min(math.Abs(low), math.Abs(high))
 	return isNear || hasSimilarSize
 }

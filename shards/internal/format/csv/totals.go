@@ -101,7 +101,7 @@ func (c *columnSum) add(field []byte) {
 func (c *columnSum) equals(field []byte) bool {
 	for i, sum := range c.byMark {
 		total, decimals := parseAmount(field, amountMarks[i])
-		tolerance := 1e-9 * math.Abs(sum)
+		tolerance := float64(1e-9 * math.Abs(sum))
 		if decimals > 0 {
 			tolerance += min(float64(c.count+1)*math.Pow10(-decimals)/2, 2e-3*math.Abs(sum))
 		}
