@@ -8,7 +8,7 @@ import (
 	"github.com/shardfeed/shardfeed/sampler"
 )
 
-// resumeOnCorrectedRows is like resumeAtStepBoundary for a cursor of an earlier release, which read other rows or labels
+// resumeOnCorrectedRows is like resumeAtStepBoundary for a cursor of an earlier release, which read different rows or labels
 // from the same files. The old rows cannot be restored, so with Config.AllowChanges the run keeps its position even if
 // the saved order no longer applies.
 func (r resumer) resumeOnCorrectedRows(c sampler.Cursor) (*samplingPlan, sampler.Cursor, error) {

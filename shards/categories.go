@@ -39,7 +39,7 @@ func (t trainingSplit) categories(path string, found *discover.Found, opts Optio
 	if err != nil {
 		return nil, t.reportUnknownCodes(path, err, opts)
 	}
-	for _, reason := range open.corrections.list() { // other training rows may mean other codes
+	for _, reason := range open.corrections() { // other training rows may mean other codes
 		format.NoteCorrection(opts.Context, reason)
 	}
 	if t.isNewlyFound {

@@ -117,7 +117,7 @@ func WriteIndex(path, file string, opts IndexOptions) (complete bool, err error)
 	if err := o.inheritFromTrainingSplit(path, found, forIndex); err != nil {
 		return false, err
 	}
-	job.Corrections = o.corrections.list()
+	job.Corrections = o.corrections()
 	job.Format = found.Format
 	job.Files = found.Files
 	job.Options = retypedCacheOptions(found, o, o.retypeOptionsFor(found))

@@ -107,7 +107,7 @@ func Open(path string, opts Options) (*Table, error) {
 	t.version += t.matrixVersionSuffix(types, opts)
 	t.checkNestedFill(path, given.withDefaults())
 	t.traits.HasUnknownTime = hasUnknownTime
-	t.traits.Corrections = opts.corrections.list()
+	t.traits.Corrections = opts.corrections()
 	t.traits.Files = newFingerprintListing(opts.Context, found)
 	hasClasses := slices.ContainsFunc(t.columns, func(c Column) bool { return len(c.Classes) > 0 })
 	t.byClass = hasClasses && found.Format != nil && found.Format.ImageFolder

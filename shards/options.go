@@ -177,9 +177,9 @@ type Options struct {
 	// concurrently until the table is closed. The default is slog.Warn.
 	Warn func(string)
 
-	corrections *correctionLog // set while a dataset is being opened
-	inherited   inheritance    // see inheritFromTrainingSplit
-	run         string         // see joinRunIfModTimeUnknown
+	corrections func() []string // see logCorrections
+	inherited   inheritance     // see inheritFromTrainingSplit
+	run         string          // see joinRunIfModTimeUnknown
 }
 
 // Progress reports how much of a dataset has been decoded.

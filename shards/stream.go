@@ -101,7 +101,7 @@ func newStream(path string, opts Options, mode openMode, cfg scan.Config) (_ *St
 		categories:     s.inner.Categories(),
 	}
 	s.template.traits.Files = newFingerprintListing(opts.Context, found)
-	s.template.traits.Corrections = opts.corrections.list()
+	s.template.traits.Corrections = opts.corrections()
 	s.byClass = s.inner.Format.Folder && len(found.Classes) > 1
 	if s.inner.Head != nil {
 		s.template.setColumnTraits(s.inner.Head)

@@ -12,7 +12,6 @@ import (
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/shards"
-	"github.com/shardfeed/shardfeed/shards/internal/index"
 )
 
 // encodeNumPy returns a .npy file. shape is a Python tuple.
@@ -64,17 +63,7 @@ func TestTokenFileHeadersAreNotTokens(t *testing.T) {
 func TestOldIndexOfTokenFileWithNumPyHeaderMustBeRebuilt(t *testing.T) {
 	dir := writeFiles(t, t.TempDir(), map[string]string{"train.bin": encodeNumPy("<u2", "(4,)", fourTokens)})
 	opts := shards.Options{Cache: t.TempDir(), Tokens: 2}
-	old := writeIndex(t, dir, filepath.Join(t.TempDir(), "old.index"), opts)
-	x, err := index.ReadFile(old)
-	if err != nil {
-		t.Fatal(err)
-	}
-	x.SelectionRevision = 0
-	content, err := x.Encode()
-	if err != nil {
-		t.Fatal(err)
-	}
-	writeFiles(t, filepath.Dir(old), map[string]string{filepath.Base(old): string(content)})
+	old := writeOldIndex(t, dir, opts)
 	if _, _, err := readAllWithWarnings(t, old, shards.Options{}); err == nil || !strings.Contains(err.Error(), "build the index again") {
 		t.Errorf("got %v, want advice to build the index again", err)
 	}

@@ -2,7 +2,6 @@ package shards_test
 
 import (
 	"fmt"
-	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -15,17 +14,11 @@ import (
 // writeSplitFiles writes pairs of names and contents to a new directory, and returns it.
 func writeSplitFiles(t *testing.T, namesAndContents ...string) string {
 	t.Helper()
-	dir := t.TempDir()
+	files := map[string]string{}
 	for pair := range slices.Chunk(namesAndContents, 2) {
-		name := filepath.Join(dir, pair[0])
-		if err := os.MkdirAll(filepath.Dir(name), 0o777); err != nil {
-			t.Fatal(err)
-		}
-		if err := os.WriteFile(name, []byte(pair[1]), 0o666); err != nil {
-			t.Fatal(err)
-		}
+		files[pair[0]] = pair[1]
 	}
-	return dir
+	return writeFiles(t, t.TempDir(), files)
 }
 
 // firstValueAs returns the first value of the last column of the dataset at path, opened as a "table", a "stream" or

@@ -5,11 +5,11 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"strings"
 
 	"github.com/shardfeed/shardfeed/internal/remote/redact"
 	"github.com/shardfeed/shardfeed/shards/internal/cache"
 	"github.com/shardfeed/shardfeed/shards/internal/discover"
+	"github.com/shardfeed/shardfeed/shards/internal/format"
 	"github.com/shardfeed/shardfeed/shards/internal/mapped"
 	"github.com/shardfeed/shardfeed/shards/internal/retype"
 	"github.com/shardfeed/shardfeed/shards/internal/schema"
@@ -145,5 +145,5 @@ func checkShards(path string, found *discover.Found, opts Options) error {
 
 // isPartitionColumn reports whether the values of the named column come from directory names.
 func isPartitionColumn(found *discover.Found, name string) bool {
-	return slices.ContainsFunc(found.Files, func(f source.File) bool { return strings.Contains("/"+f.Name, "/"+name+"=") })
+	return slices.ContainsFunc(found.Files, func(f source.File) bool { return format.HasPartition(f, name) })
 }

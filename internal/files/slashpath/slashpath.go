@@ -2,10 +2,10 @@
 //
 // A file's name decides its position in a dataset, its label and its partition values, and it is stored in indexes
 // and checkpoints. With backslashes, all of these would differ on Windows. So [Normalize] converts each path that a
-// user supplies, and the other functions replace their namesakes in path/filepath, which would restore the
+// user supplies, and functions such as [Join] replace their namesakes in path/filepath, which would restore the
 // backslashes. Unlike package path, they understand drive letters and UNC paths. Windows accepts the results.
 //
-// On other systems, Normalize changes nothing, and the other functions equal those of path/filepath.
+// On other systems, Normalize changes nothing, and those functions equal the ones in path/filepath.
 package slashpath
 
 import (

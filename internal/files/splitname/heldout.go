@@ -1,9 +1,10 @@
 package splitname
 
 import (
-	"path"
 	"slices"
 	"strings"
+
+	"github.com/shardfeed/shardfeed/internal/files/slashpath"
 )
 
 // HeldOutDirs returns the directories such as test/ that lie among the classes of a dataset. dirs lists the directories
@@ -12,7 +13,7 @@ import (
 //
 // The result is nil if all samples belong to one split, as with train/control and train/test, or cat/test and dog/test.
 func HeldOutDirs(dirs []string, pattern string) (heldOut []string) {
-	parent := commonDir(dirs)
+	parent := slashpath.CommonDir(dirs)
 	if slices.ContainsFunc(strings.Split(parent, "/"), func(name string) bool { return Denoted(name) != "" }) {
 		return nil
 	}
@@ -34,19 +35,6 @@ func HeldOutDirs(dirs []string, pattern string) (heldOut []string) {
 		return nil
 	}
 	return slices.Compact(heldOut)
-}
-
-// commonDir returns the innermost directory that contains all of dirs.
-func commonDir(dirs []string) (parent string) {
-	for i, dir := range dirs {
-		if i == 0 {
-			parent = dir
-		}
-		for !strings.HasPrefix(dir, parent) {
-			parent, _ = path.Split(parent[:len(parent)-1])
-		}
-	}
-	return parent
 }
 
 // hasNegation reports whether one of dirs is the opposite of name, as "1_invalid" is of "0_valid".

@@ -23,24 +23,21 @@ type splitKey struct {
 // Add records a slash-separated path, classified by its first element that names a split. The first time that a
 // training path and a held-out path form a pair, it returns both, with found set to true.
 func (m *Mixture) Add(path string) (training, heldOut string, found bool) {
-	end := -1
-	for element := range strings.SplitSeq(path, "/") {
-		end += 1 + len(element)
-		if k, ok := parseSplitName(element); ok {
-			return m.add(k, path[:end])
-		}
-	}
-	return "", "", false
+	return m.addPath(path, false)
 }
 
 // AddDirs is like Add for a path of directories, but also looks below a directory whose name has other words beside the
 // keyword. So it finds eval_suite/train and eval_suite/test.
 func (m *Mixture) AddDirs(path string) (training, heldOut string, found bool) {
+	return m.addPath(path, true)
+}
+
+func (m *Mixture) addPath(path string, looksBelow bool) (training, heldOut string, found bool) {
 	end := -1
 	for element := range strings.SplitSeq(path, "/") {
 		end += 1 + len(element)
 		if k, ok := parseSplitName(element); ok {
-			if training, heldOut, found = m.add(k, path[:end]); found || k.otherWords == "" {
+			if training, heldOut, found = m.add(k, path[:end]); found || !looksBelow || k.otherWords == "" {
 				return training, heldOut, found
 			}
 		}

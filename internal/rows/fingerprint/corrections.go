@@ -3,7 +3,7 @@ package fingerprint
 import "strings"
 
 // This file handles positions that v0.12.0 or earlier has saved. They have no fingerprint, so they cannot show that
-// unchanged files now give other rows or labels. The open dataset lists such corrections instead.
+// unchanged files now give different rows or labels. The open dataset lists such corrections instead.
 
 // Unknown is the prefix of a position whose files need no comparison, although a later release has saved it.
 const Unknown = formatStart + formatEnd

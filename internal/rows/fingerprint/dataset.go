@@ -7,7 +7,8 @@ import (
 	"hash"
 	"io"
 	"path"
-	"strings"
+
+	"github.com/shardfeed/shardfeed/internal/files/slashpath"
 )
 
 // This file computes the fingerprint of an open dataset, and classifies a change to its files.
@@ -72,11 +73,9 @@ func (l *Listing) commonDirectory(n int) (directory string) {
 	for i := range n {
 		name, _ := l.File(i)
 		if i == 0 {
-			directory, _ = path.Split(name)
+			directory = name
 		}
-		for !strings.HasPrefix(name, directory) {
-			directory, _ = path.Split(directory[:len(directory)-1])
-		}
+		directory = slashpath.CommonDir([]string{directory, name})
 	}
 	return directory
 }

@@ -38,7 +38,7 @@ type Traits struct {
 	HasUnknownTime bool
 	// Files lists the files of the table, for the fingerprint in a saved position. It is nil for data without files.
 	Files *fingerprint.Listing
-	// Corrections lists the reasons why v0.12.0 read other rows or labels from the same files. It is usually nil.
+	// Corrections lists the reasons why v0.12.0 read different rows or labels from the same files. It is usually nil.
 	Corrections []string
 	// Unnumbered is true if the batch was built without sample indices, as batch.FromStructs allows, so that its rows
 	// are numbered from 0.

@@ -67,10 +67,7 @@ func (s *search) checkAbsentFiles(c config, f *format.Format, selected []source.
 	if len(s.absent) == 0 {
 		return
 	}
-	exts := map[string]bool{}
-	for i := range selected {
-		exts[format.Ext(selected[i].Name)] = true
-	}
+	exts := extsOf(selected)
 	inCard := slices.DeleteFunc(c.splitMatchers(), func(matches matcher) bool {
 		return !slices.ContainsFunc(selected, func(f source.File) bool { return matches(s.relPath(f)) })
 	})
@@ -85,7 +82,7 @@ func (s *search) checkAbsentFiles(c config, f *format.Format, selected []source.
 		switch {
 		case mayBeDir:
 		case c.splits != nil && len(inCard) > 0:
-			isSelected = anyMatches(inCard, strings.TrimPrefix(path.Clean("/"+rel), "/"))
+			isSelected = anyMatches(inCard, trimRoot(rel))
 		case isInNamedSplit && s.Split != "" && splitsInName(rel) == nil: // it belongs to no split
 			isSelected = false
 		}
@@ -97,8 +94,8 @@ func (s *search) checkAbsentFiles(c config, f *format.Format, selected []source.
 		return
 	}
 	doubt := format.Doubt{Cause: lacking[0].cause + ", so rows would be missing", Advice: lacking[0].advice}
-	for _, a := range lacking {
-		if len(lacking) > 1 {
+	if len(lacking) > 1 {
+		for _, a := range lacking {
 			doubt.Files = append(doubt.Files, a.name)
 		}
 	}

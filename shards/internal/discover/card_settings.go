@@ -50,7 +50,7 @@ var csvSettings = strings.Fields("sep header skiprows skipfooter skip_blank_line
 // errUnsupportedSetting is the error for a setting that would change the rows or their values.
 var errUnsupportedSetting = errors.New("the setting is not supported")
 
-// changesRows reports whether Hugging Face Datasets reads other rows or values from files in format f if the setting
+// changesRows reports whether Hugging Face Datasets reads different rows or values from files in format f if the setting
 // key, which this package cannot apply, has the given value.
 func changesRows(f *format.Format, key, value string) bool {
 	isCSV := f.Takes&format.TakesCSV != 0

@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/shardfeed/shardfeed/internal/files/slashpath"
 	"github.com/shardfeed/shardfeed/internal/files/splitname"
 	"github.com/shardfeed/shardfeed/shards/internal/discover/filelist"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
@@ -48,7 +49,7 @@ type classLevel struct {
 }
 
 func newClassLevel(dirs []string) classLevel {
-	l := classLevel{parent: filelist.CommonDir(dirs), subdirs: map[string][]string{}}
+	l := classLevel{parent: slashpath.CommonDir(dirs), subdirs: map[string][]string{}}
 	for _, dir := range dirs {
 		name, rest, ok := strings.Cut(dir[len(l.parent):], "/")
 		if !ok {

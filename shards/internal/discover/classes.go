@@ -12,8 +12,8 @@ import (
 
 	"golang.org/x/text/unicode/norm"
 
+	"github.com/shardfeed/shardfeed/internal/files/slashpath"
 	"github.com/shardfeed/shardfeed/internal/files/splitname"
-	"github.com/shardfeed/shardfeed/shards/internal/discover/filelist"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 	"github.com/shardfeed/shardfeed/shards/internal/format/folder"
 	"github.com/shardfeed/shardfeed/shards/internal/source"
@@ -393,7 +393,7 @@ func topicsDiffer(relPaths []string) bool {
 // trimCommonDirs removes the leading directories shared by all of relPaths, stopping at a known class name. It
 // returns relPaths unchanged if trimming would leave a file without a class directory.
 func trimCommonDirs(relPaths []string, known map[string]bool) []string {
-	common, at := filelist.CommonDir(relPaths), 0
+	common, at := slashpath.CommonDir(relPaths), 0
 	for name := range strings.SplitSeq(common, "/") {
 		if name == "" || hasInAnyForm(known, name) {
 			break

@@ -25,10 +25,7 @@ func (s *search) noteSkippedClutter(ctx context.Context, c config, f *format.For
 	if len(s.clutter) == 0 || f.HasManifest || s.common.Manifests.ByDir[s.files[0].Root] != nil {
 		return
 	}
-	exts := map[string]bool{}
-	for _, file := range selected {
-		exts[format.Ext(file.Name)] = true
-	}
+	exts := extsOf(selected)
 	hasMetadata := f.Folder && folder.HasMetadata(selected)
 	readsAnyExt := s.Format.Format != "" && !s.isDir
 	wasRead := func(file source.File) bool {

@@ -9,8 +9,8 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/shardfeed/shardfeed/internal/files/slashpath"
 	"github.com/shardfeed/shardfeed/internal/files/splitname"
-	"github.com/shardfeed/shardfeed/shards/internal/discover/filelist"
 )
 
 // nameAtDepth is a file or directory name, with the number of directories above it.
@@ -137,7 +137,7 @@ func (s *search) guessCompoundSplits(g splitGuess, dir string, relPaths []string
 		return better, true
 	}
 	const minOrdinaryNames = 3
-	others := countOtherTopics(better.unassigned, filelist.CommonDir(relPaths))
+	others := countOtherTopics(better.unassigned, slashpath.CommonDir(relPaths))
 	better.mayOmitData = others > 0
 	return better, others == 0 || others < minOrdinaryNames && s.Split != allSplits
 }

@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/shardfeed/shardfeed/internal/files/copyname"
+	"github.com/shardfeed/shardfeed/internal/files/slashpath"
 	"github.com/shardfeed/shardfeed/shards/internal/discover/filelist"
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
@@ -198,12 +199,12 @@ func isBackup(dir string) bool {
 }
 
 func withoutDigits(name string) string {
-	return strings.Join(strings.FieldsFunc(name, func(r rune) bool { return '0' <= r && r <= '9' }), "")
+	return strings.Join(strings.FieldsFunc(name, isDigit), "")
 }
 
 // areDistinctParts reports whether two directories are different partitions or splits, whose files may be equal.
 func areDistinctParts(r treeRoots) bool {
-	parent := filelist.CommonDir([]string{r.original, r.copy})
+	parent := slashpath.CommonDir([]string{r.original, r.copy})
 	a, b := r.original[len(parent):], r.copy[len(parent):]
 	if name, _ := copyname.Original(strings.TrimSuffix(b, "/")); name+"/" == a && strings.HasSuffix(b, ")/") { // "day=1 (1)"
 		return false

@@ -65,7 +65,7 @@ func (r splitRule) findKeywordPlace(relPaths []string, filePerSample bool) keywo
 // "images", because a parent such as ~/dev says nothing about the data.
 func (s *search) enclosingSplitDir(dir string, relPaths []string) string {
 	base := strings.TrimSuffix(s.absoluteBase(), "/images")
-	for name := range strings.SplitSeq(path.Base(base)+"/"+dir+filelist.CommonDir(relPaths), "/") {
+	for name := range strings.SplitSeq(path.Base(base)+"/"+dir+slashpath.CommonDir(relPaths), "/") {
 		if isSplitDirName(name) {
 			return name
 		}
@@ -258,7 +258,7 @@ func (s *search) doubtSelection(g splitGuess, data dataListing) error {
 		return nil
 	}
 	way := "move them into a directory of their own, and open that"
-	if p := s.patternFor(selected); len(p) < len(s.path)+maxSuggestion {
+	if p, ok := s.suggestPattern(selected); ok {
 		way = fmt.Sprintf("open '%s'", p)
 	}
 	return s.doubtDivision(data, format.Doubt{
@@ -295,7 +295,7 @@ func saysHoldout(name string) bool {
 
 // doubtHoldoutFiles raises a doubt if files such as holdout.csv are read together with others.
 func (s *search) doubtHoldoutFiles(data dataListing) {
-	parent := data.dir + filelist.CommonDir(data.relPaths)
+	parent := data.dir + slashpath.CommonDir(data.relPaths)
 	heldOut := source.Filter(data.read, func(f *source.File) bool { return saysHoldout(strings.TrimPrefix(s.relPath(*f), parent)) })
 	training := filelist.Subtract(data.read, heldOut)
 	if len(heldOut) == 0 || len(training) == 0 || haveFreeNames(data.relPaths) {

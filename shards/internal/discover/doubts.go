@@ -34,11 +34,16 @@ func (s *search) settleDoubts(d *Found) error {
 	if s.unpacking != nil {
 		s.adviseUnpacking(d)
 	}
-	doubts := s.doubts
+	var heldOut, others []format.Doubt
+	for _, doubt := range s.doubts {
+		if doubt.MayBeHeldOut {
+			heldOut = append(heldOut, doubt)
+		} else {
+			others = append(others, doubt)
+		}
+	}
 	s.doubts = nil
-	isOther := func(doubt format.Doubt) bool { return !doubt.MayBeHeldOut }
-	isHeldOut := func(doubt format.Doubt) bool { return doubt.MayBeHeldOut }
-	for _, doubt := range slices.Concat(slices.DeleteFunc(slices.Clone(doubts), isOther), slices.DeleteFunc(doubts, isHeldOut)) {
+	for _, doubt := range append(heldOut, others...) {
 		err := d.Choice.Check(doubt)
 		if err != nil && !s.Verifying {
 			return fmt.Errorf("shards: %w", err)
@@ -56,4 +61,13 @@ func namesOf(files []source.File) []string {
 		names[i] = files[i].Name
 	}
 	return names
+}
+
+// extsOf returns the set of the extensions of files.
+func extsOf(files []source.File) map[string]bool {
+	exts := map[string]bool{}
+	for i := range files {
+		exts[format.Ext(files[i].Name)] = true
+	}
+	return exts
 }

@@ -54,7 +54,8 @@ func (s *search) checkEmptyFiles(d *Found, f *format.Format) {
 	s.doubt(doubt)
 	if isUnreadable && s.Split == EveryFile {
 		d.Files = filelist.Subtract(d.Files, empty)
-		d.Shards = slices.DeleteFunc(d.Shards, func(name string) bool { return slices.Contains(namesOf(empty), name) })
+		isEmpty := filelist.AddNames(nil, empty)
+		d.Shards = slices.DeleteFunc(d.Shards, func(name string) bool { return isEmpty[name] })
 	}
 }
 

@@ -107,7 +107,7 @@ func (s *search) doubtHeldOutArchives(selected []source.File, splitOf map[string
 		return
 	}
 	advice := "to read the training files alone, list them in braces, as split.yaml does"
-	if p := s.patternFor(training); len(p) < len(s.path)+maxSuggestion {
+	if p, ok := s.suggestPattern(training); ok {
 		advice = fmt.Sprintf("to read the training files alone, open '%s'", p)
 	}
 	s.doubt(format.Doubt{

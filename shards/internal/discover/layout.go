@@ -12,6 +12,7 @@ import (
 	"strings"
 
 	"github.com/shardfeed/shardfeed/internal/base/fault"
+	"github.com/shardfeed/shardfeed/internal/files/slashpath"
 	"github.com/shardfeed/shardfeed/internal/files/splitname"
 	"github.com/shardfeed/shardfeed/shards/internal/discover/filelist"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
@@ -234,7 +235,7 @@ func (s *search) improveGuess(g splitGuess, data dataListing) (better splitGuess
 	return g, ""
 }
 
-// noteOtherSelection records a correction if Options.Split selects other rows or labels from after than from before.
+// noteOtherSelection records a correction if Options.Split selects different rows or labels from after than from before.
 func (s *search) noteOtherSelection(ctx context.Context, before, after splitFiles, data dataListing, reason string) {
 	if s.Split == "" {
 		return // all files are read as before, or the dataset is refused
@@ -346,7 +347,7 @@ func (s *search) mayHaveSplits(files []source.File, dir string) bool {
 	_, found := s.lookupFile(dir + "dataset_dict.json")
 	for i, last := 0, ""; i < len(files) && !found; i++ {
 		rel := s.relPath(files[i])
-		changed := rel[max(0, filelist.CommonPrefixLen(last, rel)-3):]
+		changed := rel[max(0, slashpath.CommonPrefixLen(last, rel)-3):]
 		found, last = mayHaveKeyword(changed) || strings.Contains(changed, "-of-") || mayNameSplitList(changed), rel
 		if !found && (strings.Contains(changed, "out") || strings.Contains(changed, "Out") || strings.Contains(changed, "OUT")) {
 			found = saysHoldout(rel)

@@ -11,8 +11,8 @@ import (
 
 	"github.com/shardfeed/shardfeed/internal/base/fault"
 	"github.com/shardfeed/shardfeed/internal/files/clutter"
+	"github.com/shardfeed/shardfeed/internal/files/slashpath"
 	"github.com/shardfeed/shardfeed/internal/files/splitname"
-	"github.com/shardfeed/shardfeed/shards/internal/discover/filelist"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 	"github.com/shardfeed/shardfeed/shards/internal/format/array"
 	"github.com/shardfeed/shardfeed/shards/internal/format/folder"
@@ -100,7 +100,7 @@ func (g *archiveGroup) list() ([]source.File, error) {
 		names[i] = cleanPath(a.File.Name)
 	}
 	if g.root = names[0]; len(names) > 1 {
-		g.root = filelist.CommonDir(names) + "*.zip"
+		g.root = slashpath.CommonDir(names) + "*.zip"
 	}
 	var members []source.File
 	locations := map[string]location{}
@@ -135,7 +135,7 @@ func (s *search) ordinaryWrapper() string {
 	if len(samples) == 0 {
 		return ""
 	}
-	common := filelist.CommonDir([]string{s.relPath(samples[0]), s.relPath(samples[len(samples)-1])}) // the files are sorted
+	common := slashpath.CommonDir([]string{s.relPath(samples[0]), s.relPath(samples[len(samples)-1])}) // the files are sorted
 	wrapper, end := "", 0
 	for name := range strings.SplitSeq(common, "/") {
 		split := splitOfDir(name)
@@ -207,7 +207,7 @@ func (g *archiveGroup) findClasses(known, classes map[string]bool) {
 	root := samples[0].Root
 	if !g.hasOthers && !slices.ContainsFunc(samples, func(f source.File) bool { return f.Root != root }) {
 		wrapper := g.root
-		for name := range strings.SplitSeq(filelist.CommonDir(namesOf(samples))[len(g.root)+1:], "/") {
+		for name := range strings.SplitSeq(slashpath.CommonDir(namesOf(samples))[len(g.root)+1:], "/") {
 			if name == "" || hasInAnyForm(known, name) {
 				break
 			}

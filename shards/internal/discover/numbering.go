@@ -265,8 +265,7 @@ func newNumberingCheck(listed []source.File, matcherFor func(*source.File) match
 	return numberingCheck{pools, matcherFor}
 }
 
-// faults returns the signs of missing or stale shards among the selected files. The result is nil if there are no
-// numbered shards to check, and empty but not nil if the numbering is consistent.
+// faults returns the signs of missing or stale shards among the selected files.
 func (c numberingCheck) faults(f *format.Format, selected []source.File) []*numberingFault {
 	if f.HasManifest {
 		return nil
@@ -274,12 +273,8 @@ func (c numberingCheck) faults(f *format.Format, selected []source.File) []*numb
 	if f.Folder { // page-1-of-3.png is a sample, not a shard
 		selected = format.FilterByName(selected, func(name string) bool { return strings.HasSuffix(name, ".zip") })
 	}
-	found := findSeries(f.RowFiles(selected))
-	if found == nil {
-		return nil
-	}
-	faults := []*numberingFault{}
-	for _, shards := range slices.DeleteFunc(found, shardSeries.isComplete) {
+	var faults []*numberingFault
+	for _, shards := range slices.DeleteFunc(findSeries(f.RowFiles(selected)), shardSeries.isComplete) {
 		if len(shards) == 1 && shards[0].isCompact() {
 			continue
 		}

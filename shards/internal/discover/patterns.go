@@ -9,6 +9,7 @@ import (
 	"strings"
 	"unicode"
 
+	"github.com/shardfeed/shardfeed/internal/files/slashpath"
 	"github.com/shardfeed/shardfeed/shards/internal/discover/filelist"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 	"github.com/shardfeed/shardfeed/shards/internal/source"
@@ -17,10 +18,16 @@ import (
 // maxSuggestion is the number of bytes by which a suggested path may be longer than the dataset's path.
 const maxSuggestion = 200
 
+// suggestPattern returns the result of patternFor, and whether it is short enough for a message.
+func (s *search) suggestPattern(files []source.File) (pattern string, ok bool) {
+	pattern = s.patternFor(files)
+	return pattern, len(pattern) < len(s.path)+maxSuggestion
+}
+
 // adviseTrainingFiles returns the advice of a doubt about held-out data, which says how to read the training files alone.
 func (s *search) adviseTrainingFiles(training []source.File) string {
-	p := s.patternFor(training)
-	if len(p) >= len(s.path)+maxSuggestion {
+	p, ok := s.suggestPattern(training)
+	if !ok {
 		return "to read the training files alone, move them into a directory named train, and open that"
 	}
 	advice := fmt.Sprintf("to read the training files alone, open '%s'", p)
@@ -72,7 +79,7 @@ func distinctPrefix(rel string, others []string) (prefix string, isWhole bool) {
 	n := 0
 	i, _ := slices.BinarySearch(others, rel)
 	for _, other := range others[max(0, i-1):min(i+1, len(others))] {
-		n = max(n, filelist.CommonPrefixLen(rel, other))
+		n = max(n, slashpath.CommonPrefixLen(rel, other))
 	}
 	if slash := strings.IndexByte(rel[n:], '/'); slash >= 0 {
 		return rel[:n+slash], true

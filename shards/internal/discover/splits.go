@@ -8,8 +8,8 @@ import (
 
 	"github.com/shardfeed/shardfeed/internal/base/lazy"
 	"github.com/shardfeed/shardfeed/internal/encoding/stabletext"
+	"github.com/shardfeed/shardfeed/internal/files/slashpath"
 	"github.com/shardfeed/shardfeed/internal/files/splitname"
-	"github.com/shardfeed/shardfeed/shards/internal/discover/filelist"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 )
 
@@ -164,7 +164,7 @@ func inferRule(relPaths []string, filePerSample bool) (r splitRule, unambiguous 
 	if r.matchesAny(relPaths) {
 		return r, true
 	}
-	if dir := filelist.CommonDir(relPaths); dir != "" { // training_data/ may contain train.csv and test.csv
+	if dir := slashpath.CommonDir(relPaths); dir != "" { // training_data/ may contain train.csv and test.csv
 		for _, r := range []splitRule{dirKeywordRule(), fileNameRule} {
 			if r.relativeTo(dir).partitions(relPaths) {
 				return r.relativeTo(dir), true

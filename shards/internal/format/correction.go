@@ -7,7 +7,7 @@ import (
 	"github.com/shardfeed/shardfeed/internal/rows/traits"
 )
 
-// NoteCorrection records that v0.12.0 read other rows or labels from the same path and options, so that a position
+// NoteCorrection records that v0.12.0 read different rows or labels from the same path and options, so that a position
 // which it has saved no longer applies. reason is a clause such as "the files in a recycle bin are no longer read".
 //
 // A correction is stored and replayed like a warning (see [Warn]), but is shown only if such a position is loaded.

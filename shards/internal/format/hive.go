@@ -147,6 +147,11 @@ func (s *Set) addPartitions(parts [][]Part) {
 	}
 }
 
+// HasPartition reports whether an element of f's path gives the column a value, as year=2024 does.
+func HasPartition(f source.File, column string) bool {
+	return strings.Contains("/"+f.Name, "/"+column+"=")
+}
+
 // notePartitionTypes records a correction if Options.PartitionTypes changes a column of p, a part without partition columns.
 func (s *Set) notePartitionTypes(ctx context.Context, p Part) {
 	for column, typ := range s.PartitionTypes {

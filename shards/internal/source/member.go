@@ -2,14 +2,15 @@ package source
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"fmt"
 	"io"
 	"io/fs"
-	"path"
 	"strings"
 
 	"github.com/shardfeed/shardfeed/internal/files/clutter"
+	"github.com/shardfeed/shardfeed/internal/files/slashpath"
 	"github.com/shardfeed/shardfeed/shards/internal/source/internal/glob"
 )
 
@@ -46,17 +47,9 @@ func findWrapper(root string, members []File, isSample func(name string) bool) s
 		if IsHidden(rel) && !(glob.Pattern{}).Hides(rel) || clutter.Find(rel).IsSkipped() {
 			continue
 		}
-		if wrapper == "" {
-			wrapper, _ = path.Split(f.Name)
-		}
-		for !strings.HasPrefix(f.Name, wrapper) {
-			wrapper, _ = path.Split(strings.TrimSuffix(wrapper, "/"))
-		}
+		wrapper = slashpath.CommonDir([]string{cmp.Or(wrapper, f.Name), f.Name})
 	}
-	if wrapper == "" {
-		return root + "/"
-	}
-	return wrapper
+	return cmp.Or(wrapper, root+"/")
 }
 
 // IsMember reports whether f comes from [ListMembers].

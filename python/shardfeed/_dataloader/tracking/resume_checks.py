@@ -94,7 +94,7 @@ def check_data(saved: Record, record: Record, samplers: SamplerStack, at_load: A
 
 
 def _check_earlier_release(saved: Record, dataset: UserDataset, starts_next_epoch: bool) -> None:
-    """Raise ValueError if the release that saved the state read other rows or labels from the same files."""
+    """Raise ValueError if the release that saved the state read different rows or labels from the same files."""
     correction = data_parts.find_correction(dataset)
     if not correction:
         return

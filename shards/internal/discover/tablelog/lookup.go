@@ -49,7 +49,7 @@ func LookUp(ctx context.Context, files []source.File, known []*Table) []*Table {
 
 // commonDir returns the deepest directory that contains all of files, which must be sorted by name.
 func commonDir(files []source.File) string {
-	return filelist.CommonDir([]string{files[0].Name, files[len(files)-1].Name})
+	return slashpath.CommonDir([]string{files[0].Name, files[len(files)-1].Name})
 }
 
 // excludeTables returns the files that are in none of the tables.

@@ -284,8 +284,7 @@ func (f *file) inferTypes(ctx context.Context, limit int) (map[string]columnType
 	}
 	for _, name := range slices.Sorted(maps.Keys(f.set.types)) {
 		// For a stream, Options.Types may declare columns of later files. A column may also come from a directory's name.
-		isPartition := strings.Contains("/"+f.Name, "/"+name+"=")
-		mayBeMissing := isPartition || f.set.hashes[name] > 0 || f.set.widenings[name].Text
+		mayBeMissing := format.HasPartition(f.File.File, name) || f.set.hashes[name] > 0 || f.set.widenings[name].Text
 		if _, ok := types[name]; !ok && !f.set.mode.Streamed && !mayBeMissing {
 			return nil, f.Err(fault.Optionf("Options.Types specifies column %q, but the file has no such column", name))
 		}

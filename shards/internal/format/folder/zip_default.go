@@ -4,6 +4,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/shardfeed/shardfeed/internal/files/slashpath"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
@@ -48,11 +49,8 @@ func (d *folder) addDefaultMembers(archives []*Archive) {
 // stripCommonDir extends the Root of each of files by the directories that all of their paths below it begin with.
 func stripCommonDir(files []source.File) {
 	common := files[0].Below()
-	common = common[:strings.LastIndexByte(common, '/')+1]
 	for _, f := range files {
-		for !strings.HasPrefix(f.Below(), common) {
-			common = common[:strings.LastIndexByte(common[:len(common)-1], '/')+1]
-		}
+		common = slashpath.CommonDir([]string{common, f.Below()})
 	}
 	for i, f := range files {
 		files[i].Root = f.Name[:len(f.Root)+len(common)]

@@ -35,9 +35,11 @@ func (f *listedFile) Write(b []byte) (int, error) {
 }
 
 // split returns the file's directory, which is empty or ends in a slash, and its name up to the first dot.
-func (f *listedFile) split() (dir, stem string) {
-	dir, name := path.Split(f.name)
-	stem, _, _ = strings.Cut(name, ".")
+func (f *listedFile) split() (dir, stem string) { return splitStem(f.name) }
+
+func splitStem(name string) (dir, stem string) {
+	dir, base := path.Split(name)
+	stem, _, _ = strings.Cut(base, ".")
 	return dir, stem
 }
 
@@ -123,8 +125,7 @@ func findComplementaryDirs(files map[string][]*listedFile, dirs []string) (a, b 
 // because they have a label of their own.
 func (l *layout) findMaskDirs() (imageDir, maskDir string, found bool) {
 	keyOf := func(name string) string {
-		dir, base := path.Split(name)
-		stem, _, _ := strings.Cut(base, ".")
+		dir, stem := splitStem(name)
 		return name[:len(dir)+len(stem)]
 	}
 	files, numFiles, areArrays := make([]source.File, len(l.files)), map[string]int{}, true
