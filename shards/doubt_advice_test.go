@@ -1,7 +1,6 @@
 package shards_test
 
 import (
-	"cmp"
 	"strings"
 	"testing"
 
@@ -10,7 +9,6 @@ import (
 
 func checkRefused(t *testing.T, path string, opts shards.Options, want string) {
 	t.Helper()
-	opts.Cache = cmp.Or(opts.Cache, t.TempDir())
 	if table, err := shards.Open(path, opts); err == nil {
 		table.Close()
 		t.Errorf("%s opened, want an error with %q", path, want)
