@@ -23,7 +23,7 @@ type treeNode struct {
 	// These fields are only set in an inner node.
 	left, right *treeNode
 	phase       func(slot int) int
-	allPhases   func() []int32 // the phase of every slot, computed on first use
+	allPhases   func() []int // the phase of every slot, computed on first use
 }
 
 // leftCount returns how many of the first k samples drawn from inner node n come from its left subtree. The node
@@ -66,7 +66,7 @@ func (n *treeNode) restrictToSubtree(counts []int) {
 	}
 	parent.restrictToSubtree(counts)
 	for slot, phase := range parent.allPhases() {
-		fromLeft := parent.leftCount(int(phase), counts[slot])
+		fromLeft := parent.leftCount(phase, counts[slot])
 		if n == parent.left {
 			counts[slot] = fromLeft
 		} else {

@@ -82,10 +82,10 @@ func (n *treeNode) setPhases(slots int, stride float64, random *rand.PCG) {
 		interval := (start + slot*jump) % slots
 		return mulDiv(2*interval+1, weight, 2*slots) // its midpoint: (interval + 0.5) / slots * weight
 	}
-	n.allPhases = sync.OnceValue(func() []int32 {
-		phases := make([]int32, slots)
+	n.allPhases = sync.OnceValue(func() []int {
+		phases := make([]int, slots)
 		for slot := range phases {
-			phases[slot] = int32(n.phase(slot))
+			phases[slot] = n.phase(slot)
 		}
 		return phases
 	})

@@ -3,6 +3,7 @@ package sampler
 import (
 	"errors"
 	"fmt"
+	"math"
 	"strings"
 )
 
@@ -18,9 +19,13 @@ type Dataset struct {
 	Order Order
 }
 
-// maxWeights limits the sum of the weights in a mixture, and with it the time
-// and memory that an epoch takes.
-const maxWeights = 1 << 16
+const (
+	// maxWeights limits the sum of the weights in a mixture, so that a weight can be multiplied by a number of rows.
+	maxWeights = min(1<<37, math.MaxInt)
+	// maxRoundWeights is the largest sum of weights for which an epoch is divided into rounds. The time and memory
+	// that a round takes grow with the sum.
+	maxRoundWeights = 1 << 16
+)
 
 // Mixture returns an order that mixes datasets by weight: with the weights 7,
 // 2 and 1, it draws 70%, 20% and 10% of the samples from them. Sample indices refer to the
@@ -36,8 +41,12 @@ const maxWeights = 1 << 16
 // If the orders are [Streaming], each row of the global batch is mixed independently, so
 // that a rank keeps its shards. The shares are then accurate to a fraction of a batch.
 //
+// If the sum of the weights exceeds 65,536 after dividing by their greatest common divisor, the datasets
+// alternate in a regular pattern that continues from one epoch to the next. A dataset thus gets its share of
+// a run even if that is less than one sample per epoch. The shares are then accurate to a few samples.
+//
 // Mixture fails if a row count or weight is negative, if a dataset with a positive weight is empty,
-// if all weights are 0, or if their sum exceeds 65,536 after dividing by their greatest common divisor.
+// if all weights are 0, or if their sum exceeds 2^37 after dividing by their greatest common divisor.
 // Starting an epoch takes about 0.5 ms, and more if that sum is above
 // 4,096 or if there are many datasets.
 func Mixture(datasets ...Dataset) (Order, error) { return MixtureN(0, datasets...) }
@@ -52,7 +61,8 @@ func MixtureN(n int, datasets ...Dataset) (Order, error) {
 }
 
 // mixture implements Mixture. Its epochs consist of rounds, each of which contains every dataset in exact
-// proportion to its weight (see mixture_rounds.go).
+// proportion to its weight (see mixture_rounds.go). If the weights are too large for that, a mixingTree
+// interleaves the datasets.
 type mixture struct {
 	components  []*component
 	totalWeight int
@@ -121,6 +131,9 @@ func (o *mixture) Len() int       { return o.length }
 func (o *mixture) String() string { return o.name }
 
 func (o *mixture) Epoch(mixtureSeed uint64, epoch int) func(pos int) int {
+	if !o.hasRounds() {
+		return o.epochWithoutRounds(mixtureSeed, epoch)
+	}
 	picks := o.newEpochPattern(mixtureSeed, epoch)
 	// Each dataset is read as one infinite sequence, and continues where the mixture's earlier epochs left it.
 	datasets := make([]struct {
@@ -136,6 +149,21 @@ func (o *mixture) Epoch(mixtureSeed uint64, epoch int) func(pos int) int {
 		i, readInEpoch := picks.at(pos)
 		dataset := &datasets[i]
 		return o.components[i].toMixtureIndex(dataset.sample(dataset.readEarlier + uint64(readInEpoch)))
+	}
+}
+
+// epochWithoutRounds implements Epoch for a mixture whose weights are too large for rounds.
+func (o *mixture) epochWithoutRounds(mixtureSeed uint64, epoch int) func(pos int) int {
+	epoch = int(uint(epoch) % uint(max(1, maxAbsPos/o.length))) // wrap around, so that epoch*length cannot overflow
+	drawAt := newSchedule(o, 0, false, mixtureSeed).epoch(epoch)
+	datasets := make([]epochChain, len(o.components))
+	for i, c := range o.components {
+		datasets[i] = epochChain{order: c.Order, seed: c.seed(mixtureSeed)}
+	}
+	return func(pos int) int {
+		checkPosition(pos, o.length)
+		d := drawAt(pos)
+		return o.components[d.component].toMixtureIndex(datasets[d.component].sample(uint64(d.earlier)))
 	}
 }
 

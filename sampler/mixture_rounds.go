@@ -19,7 +19,7 @@ import (
 // divideIntoRounds divides the epoch into rounds: blocks of samples that contain each dataset in exact proportion to
 // its weight. It sets the round length, and each dataset's sample count in a full round and in the final partial one.
 func (o *mixture) divideIntoRounds() error {
-	if err := o.reduceWeights(); err != nil {
+	if err := o.reduceWeights(); err != nil || !o.hasRounds() {
 		return err
 	}
 	const minRound = 4096 // long enough that the pattern does not repeat soon
@@ -56,6 +56,7 @@ func (o *mixture) reduceWeights() error {
 	return nil
 }
 
+func (o *mixture) hasRounds() bool   { return o.totalWeight <= maxRoundWeights }
 func (o *mixture) fullRounds() int   { return o.length / o.roundLen }
 func (o *mixture) lastRoundLen() int { return o.length % o.roundLen }
 

@@ -129,7 +129,7 @@ func TestMixtureErrors(t *testing.T) {
 		"sampler: dataset 1 of the mixture has a negative row count or weight (5 rows, weight -1)":                                          {{Rows: 1, Weight: 1}, {Rows: 5, Weight: -1}},
 		"sampler: dataset 0 of the mixture has a negative row count or weight (-5 rows, weight 1)":                                          {{Rows: -5, Weight: 1}},
 		"sampler: dataset 0 of the mixture has no samples; set its weight to 0":                                                             {{Weight: 1}},
-		"sampler: the sum of the mixture weights exceeds 65536; use smaller weights, such as 70 and 30":                                     {{Rows: 1, Weight: math.MaxInt}, {Rows: 1, Weight: math.MaxInt - 1}},
+		"sampler: the sum of the mixture weights exceeds 137438953472; use smaller weights, such as 70 and 30":                              {{Rows: 1, Weight: math.MaxInt}, {Rows: 1, Weight: math.MaxInt - 1}},
 		"sampler: the total number of samples in the mixture overflows int":                                                                 {{Rows: math.MaxInt, Weight: 1}, {Rows: 1, Weight: 1}},
 		"sampler: dataset 1 of the mixture: sample 3 is out of range for 3 rows; Dataset.Order must only return indices below Dataset.Rows": nil,
 	} {

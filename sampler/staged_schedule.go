@@ -1,6 +1,10 @@
 package sampler
 
-import "github.com/shardfeed/shardfeed/internal/base/intmath"
+import (
+	"sort"
+
+	"github.com/shardfeed/shardfeed/internal/base/intmath"
+)
 
 // A schedule decides which component (dataset) of a mixture each position draws from, for one seed.
 //
@@ -30,9 +34,10 @@ type drawCounts func(component int) (bySlot []int)
 // newSchedule returns the schedule that chooses which dataset of m to read at each position. slots is the global batch
 // size if any dataset uses a streaming order, and 0 otherwise. evenly indicates whether any uses [StreamingEvenly].
 func newSchedule(m *mixture, slots int, evenly bool, seed uint64) schedule {
-	if slots == 0 {
+	if slots == 0 && m.hasRounds() {
 		return roundSchedule{m, seed}
 	}
+	slots = max(1, slots)
 	rule := strideByJoinOrder
 	if evenly {
 		rule = strideByHeight // builds a tree that is more accurate with many components
@@ -73,7 +78,7 @@ func (s roundSchedule) drawsBefore(absPos int) drawCounts {
 func (s roundSchedule) firstDrawsBySlot(_, n int) []int { return []int{n} }
 
 // A slotSchedule chooses which dataset to read at each position of a streaming mixture. Each slot (row of the global
-// batch) interleaves the datasets independently.
+// batch) interleaves the datasets independently. With a single slot, it also serves a mixture that has no rounds.
 type slotSchedule struct {
 	*mixture
 	slots int        // the global batch size
@@ -109,22 +114,12 @@ func (s slotSchedule) drawsBefore(absPos int) drawCounts {
 }
 
 // firstDrawsBySlot returns how many of the first n samples drawn from a component (dataset) went to each batch slot. It
-// estimates the position of the n-th sample from the dataset's weight, and then scans until the count is exact.
+// searches for the position of the n-th sample, because the draws from a rare dataset are too far apart to scan.
 func (s slotSchedule) firstDrawsBySlot(component, n int) []int {
-	absPos := mulDiv(n, s.totalWeight, s.components[component].Weight)
-	counts := s.drawsBefore(absPos)(component)
-	missing := n - intmath.Sum(counts) // negative if the estimated position is too late
-	for ; missing > 0; absPos++ {
-		if d := s.at(absPos); d.component == component {
-			counts[d.slot]++
-			missing--
-		}
+	hasDrawnAll := func(absPos int) bool { return intmath.Sum(s.drawsBefore(absPos)(component)) >= n }
+	end := 1
+	for end < maxAbsPos && !hasDrawnAll(end) {
+		end *= 2
 	}
-	for ; missing < 0; absPos-- {
-		if d := s.at(absPos - 1); d.component == component {
-			counts[d.slot]--
-			missing++
-		}
-	}
-	return counts
+	return s.drawsBefore(sort.Search(end, hasDrawnAll))(component)
 }
