@@ -1,7 +1,6 @@
 package shards
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"math"
@@ -28,9 +27,9 @@ func (t *Table) LengthsIn(ctx context.Context, column string, first, end int) ([
 	if err := t.rows.ReadLengths(ctx, i, first, lengths); err != nil {
 		return nil, t.wrapLostError(ctx, err)
 	}
-	if t.maxLength > 0 {
+	if limit := t.lengthLimit(column); limit < math.MaxInt {
 		for k, n := range lengths {
-			lengths[k] = min(n, t.maxLength)
+			lengths[k] = min(n, limit)
 		}
 	}
 	return lengths, nil
@@ -62,7 +61,7 @@ func (t *Table) StoredLengths(ctx context.Context, column string) (counts func(s
 		case !c.Ragged():
 			return map[int]int{c.Shape[0]: rows[shard]}, nil
 		}
-		counts, err := histogram.Sum(groups[shard], column, cmp.Or(t.maxLength, math.MaxInt))
+		counts, err := histogram.Sum(groups[shard], column, t.lengthLimit(column))
 		if err != nil {
 			return nil, fmt.Errorf("shards: cannot read the sequence lengths of column %q of shard %d: %w; write or "+
 				"index the dataset again", column, shard, err)

@@ -109,6 +109,9 @@ func Open(path string, opts Options) (*Table, error) {
 	t.traits.HasUnknownTime = hasUnknownTime
 	t.traits.Corrections = opts.corrections()
 	t.traits.Files = newFingerprintListing(opts.Context, found)
+	if err := t.findFixedLists(opts); err != nil {
+		return nil, errors.Join(err, t.Close())
+	}
 	hasClasses := slices.ContainsFunc(t.columns, func(c Column) bool { return len(c.Classes) > 0 })
 	t.byClass = hasClasses && found.Format != nil && found.Format.ImageFolder
 	t.exact = newExactCopier(t, path, found, given)
@@ -140,6 +143,9 @@ const (
 func findFilesFor(path string, opts *Options, mode openMode) (*discover.Found, error) {
 	*opts = opts.withDefaults() // first, because the caller needs the context to clean up after an error
 	opts.logCorrections()
+	if opts.MaxLength > 0 {
+		opts.exemptions = new(schema.Exemptions)
+	}
 	if opts.Timeout < 0 {
 		return nil, fault.Optionf("shards: invalid Options.Timeout %v: must not be negative", opts.Timeout)
 	}

@@ -53,8 +53,9 @@ type Options struct {
 	// for each shape. With 64, a batch whose longest row has 70 items gets 128. MaxLength applies first,
 	// so if both are equal, all batches have that length. 0 means no rounding.
 	PadMultiple int
-	// MaxLength truncates longer lists of numbers, including the columns in [Table.OneLength]. Other fixed-shape
-	// columns are not truncated unless they are named in Pad or Lists. 0 means no limit.
+	// MaxLength truncates longer lists of numbers, including the columns in [Table.OneLength]. It spares other
+	// fixed-shape columns, and vectors such as embeddings: lists that have one length in the first rows of the first
+	// file, unlike the tokens. A column that is named in Pad or Lists is always truncated. 0 means no limit.
 	MaxLength int
 	// Lists specifies fixed-shape columns to read as ragged (variable-length) columns, without padding. The name
 	// "*" selects the columns in [Table.OneLength]. Any other name is ignored.
@@ -177,9 +178,10 @@ type Options struct {
 	// concurrently until the table is closed. The default is slog.Warn.
 	Warn func(string)
 
-	corrections func() []string // see logCorrections
-	inherited   inheritance     // see inheritFromTrainingSplit
-	run         string          // see joinRunIfModTimeUnknown
+	corrections func() []string    // see logCorrections
+	exemptions  *schema.Exemptions // see findFixedLists
+	inherited   inheritance        // see inheritFromTrainingSplit
+	run         string             // see joinRunIfModTimeUnknown
 }
 
 // Progress reports how much of a dataset has been decoded.
@@ -273,6 +275,7 @@ func (o Options) readOptions() mapped.Options {
 			Pad:         o.Pad,
 			PadMultiple: o.PadMultiple,
 			MaxLength:   o.MaxLength,
+			Exemptions:  o.exemptions,
 			Nulls:       o.Nulls,
 			Whole:       o.Whole,
 		},

@@ -117,6 +117,10 @@ func newStream(path string, opts Options, mode openMode, cfg scan.Config) (_ *St
 				return nil, errors.Join(err, s.Close())
 			}
 		}
+		if err := s.head.findFixedLists(opts); err != nil {
+			return nil, errors.Join(err, s.Close())
+		}
+		s.template.traits.FixedLists, s.template.traits.Corrections = s.head.traits.FixedLists, s.head.traits.Corrections
 		s.head.version += s.head.matrixVersionSuffix(s.inner.Types(), opts)
 		s.head.warnUnknownFillKeys(path, opts)
 	}

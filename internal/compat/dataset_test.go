@@ -8,9 +8,11 @@ import (
 	"image/color"
 	"image/png"
 	"path/filepath"
+	"strings"
 	"testing"
 
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/rows/fingerprint"
 	"github.com/shardfeed/shardfeed/pipeline"
 	"github.com/shardfeed/shardfeed/sampler"
 	"github.com/shardfeed/shardfeed/shards"
@@ -80,6 +82,8 @@ type datasetCase struct {
 	data   pipeline.Dataset
 	order  string
 	images pipeline.Images
+	// isCorrected is set if v0.12.0 and earlier read wrong rows, so that their states need Config.AllowChanges.
+	isCorrected bool
 }
 
 func datasetCases(t *testing.T) []datasetCase {
@@ -124,7 +128,7 @@ func datasetCases(t *testing.T) []datasetCase {
 		{name: "streaming mixture of three", data: mix(three...), order: "streaming"},
 		{name: "streaming mixture of nine", data: pipeline.Mix(nine, []float64{9, 8, 7, 6, 5, 4, 3, 2, 1}, 400), order: "streaming"},
 		{name: "interleaved mixture", data: mix(three...), order: "interleaved"},
-		{name: "mixture with a tiny weight", data: pipeline.Mix(three, []float64{1, 1e-6, 1.0 / 3}, 300)},
+		{name: "mixture with a tiny weight", data: pipeline.Mix(three, []float64{1, 1e-6, 1.0 / 3}, 300), isCorrected: true},
 		{name: "mixture of mixtures", data: mix(mix(web, code), books)},
 		{name: "concat", data: pipeline.Concat(three...), order: "streaming"},
 		{name: "weighted", data: weighted(web, 230)},
@@ -158,9 +162,9 @@ func TestDatasetsResumeFromOldState(t *testing.T) {
 
 func testDatasetsResumeFromOldState(t *testing.T, r release, cases []datasetCase) {
 	cache := t.TempDir()
-	open := func(c datasetCase, rank, world int) *pipeline.Pipeline {
+	open := func(c datasetCase, rank, world int, allowChanges bool) *pipeline.Pipeline {
 		cfg := pipeline.Config{GlobalBatch: 8, Rank: rank, World: world, Order: c.order, Seed: 1<<63 + 5, Images: c.images}
-		cfg.Cache = cache
+		cfg.Cache, cfg.AllowChanges = cache, allowChanges
 		cfg.Warn = func(string) {}
 		p, err := c.data.Open(t.Context(), cfg)
 		check(t, err)
@@ -169,7 +173,7 @@ func testDatasetsResumeFromOldState(t *testing.T, r release, cases []datasetCase
 	}
 	var cursors []string
 	for _, c := range cases {
-		p := open(c, 0, 1)
+		p := open(c, 0, 1, false)
 		text, err := json.Marshal(p.Cursor(batch.Step{Epoch: 1, Index: max(0, p.Steps()-12)}))
 		check(t, err)
 		cursors = append(cursors, string(text))
@@ -179,7 +183,19 @@ func testDatasetsResumeFromOldState(t *testing.T, r release, cases []datasetCase
 		var saved sampler.Cursor
 		check(t, json.Unmarshal([]byte(text), &saved))
 		for _, place := range [][2]int{{0, 1}, {1, 2}} {
-			rows := describeResumedBatches(t, open(cases[i], place[0], place[1]), saved)
+			p := open(cases[i], place[0], place[1], false)
+			if hasFingerprint := fingerprint.Trim(saved.Order) != saved.Order; cases[i].isCorrected && !hasFingerprint {
+				if _, _, err := p.Resume(saved); err == nil || !strings.Contains(err.Error(), "v0.12.0 or earlier") {
+					t.Errorf("%s: Resume = %v, want an error about the corrected rows", cases[i].name, err)
+				}
+				rows := describeResumedBatches(t, open(cases[i], place[0], place[1], true), saved)
+				if want := fmt.Sprintf("epoch %d, step %d: [", saved.Epoch, saved.Step); !strings.HasPrefix(rows, want) {
+					t.Errorf("%s: with AllowChanges, the run continues with %s, want %s", cases[i].name, rows, want)
+				}
+				got = append(got, r.fixtureLines(t, "datasets.txt", nil)[len(got)]) // the released rows were wrong
+				continue
+			}
+			rows := describeResumedBatches(t, p, saved)
 			got = append(got, fmt.Sprintf("%s, rank %d of %d: %s", cases[i].name, place[0], place[1], rows))
 		}
 	}

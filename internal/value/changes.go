@@ -2,6 +2,7 @@ package value
 
 import (
 	"math"
+	"slices"
 
 	"github.com/shardfeed/shardfeed/batch"
 )
@@ -11,6 +12,7 @@ type Changes struct {
 	Fill      map[string]float64
 	FillText  map[string]string
 	MaxLength int
+	Spared    []string // the dotted paths of the lists that MaxLength does not apply to
 }
 
 // Any reports whether any option is set.
@@ -24,6 +26,9 @@ func (c Changes) Apply(to *Buffer, v []byte, column string) { c.apply(to, v, col
 // depth.
 func (c Changes) apply(dst *Buffer, v []byte, name string, depth int) {
 	tag, body, _, _ := Next(v) // a malformed value has no tag
+	if slices.Contains(c.Spared, name) {
+		c.MaxLength = 0
+	}
 	var parsed Buffer
 	switch {
 	case depth >= MaxDepth:
@@ -57,6 +62,41 @@ func (c Changes) apply(dst *Buffer, v []byte, name string, depth int) {
 		}
 	default:
 		*dst = append(*dst, v...)
+	}
+}
+
+// VisitLists calls visit for each list that Changes.MaxLength can truncate in v, a value of the given column. It passes
+// the list's dotted path, the type of its numbers and its length.
+func VisitLists(v []byte, column string, visit func(path string, items batch.Type, length int)) {
+	visitLists(v, column, 0, visit)
+}
+
+func visitLists(v []byte, path string, depth int, visit func(string, batch.Type, int)) {
+	tag, body, _, _ := Next(v) // a malformed value has no tag
+	var parsed Buffer
+	switch {
+	case depth >= MaxDepth:
+	case tag == JSON && parsed.Parse(body) == nil:
+		visitLists(parsed, path, depth+1, visit)
+	case tag == Numbers && len(body) > 0:
+		items := batch.Type(body[0])
+		visit(path, items, (len(body)-1)/max(1, items.Size()))
+	case tag == Struct:
+		for len(body) > 0 {
+			var key, field []byte
+			_, key, body, _ = Next(body)
+			field, body = Split(body)
+			visitLists(field, path+"."+string(key), depth+1, visit)
+		}
+	case tag == List && IsNumeric(body, depth):
+		items, length := Bool, 0
+		for ; len(body) > 0; length++ {
+			var item []byte
+			if tag, item, body, _ = Next(body); (tag == Number || tag == Numbers) && len(item) > 0 {
+				items = max(items, batch.Type(item[0])) // the float types come last
+			}
+		}
+		visit(path, items, length)
 	}
 }
 

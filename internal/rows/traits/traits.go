@@ -40,6 +40,9 @@ type Traits struct {
 	Files *fingerprint.Listing
 	// Corrections lists the reasons why v0.12.0 read different rows or labels from the same files. It is usually nil.
 	Corrections []string
+	// FixedLists has the length of each list column that contains vectors, such as embeddings, rather than sequences.
+	// It is set only with Options.MaxLength or Options.PadMultiple, which don't apply to those columns.
+	FixedLists map[string]int
 	// Unnumbered is true if the batch was built without sample indices, as batch.FromStructs allows, so that its rows
 	// are numbered from 0.
 	Unnumbered bool
@@ -77,6 +80,17 @@ func (t Traits) Add(column string, unit time.Duration, encodings Encodings) {
 	if encodings != nil {
 		t.Encodings[column] = encodings
 	}
+}
+
+// SparesList reports whether maxLength, the value of Options.MaxLength, would truncate the lists of column if they did
+// not have a fixed length. Shorter fixed lists need no exemption, so the limit still applies to any longer row.
+func (t Traits) SparesList(column string, maxLength int) bool {
+	return maxLength > 0 && t.FixedLists[column] > maxLength
+}
+
+// SparedLists returns the sorted columns for which SparesList is true.
+func (t Traits) SparedLists(maxLength int) []string {
+	return slices.DeleteFunc(slices.Sorted(maps.Keys(t.FixedLists)), func(name string) bool { return !t.SparesList(name, maxLength) })
 }
 
 // SameSource reports whether t and other describe the same source. Each source allocates a separate Units map, so the

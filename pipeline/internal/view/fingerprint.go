@@ -34,13 +34,16 @@ func (s *Set) Fingerprint() fingerprint.Dataset {
 	return s.fingerprint
 }
 
-// Corrections returns the Traits.Corrections of all tables and streams of the set.
+// Corrections returns the Traits.Corrections of all tables and streams of the set, and those of its operations.
 func (s *Set) Corrections() (all []string) {
 	for _, t := range s.tables() {
 		all = append(all, t.fileTraits().Corrections...)
 		if t.hasReorderedMatrix {
 			all = append(all, "the columns of a matrix now have the order of the first source")
 		}
+	}
+	if len(s.findNodes(func(node *Set) bool { return node.hasFineWeights })) > 0 {
+		all = append(all, "a small weight of a mixture was rounded by more than 1%, and now gets its share")
 	}
 	slices.Sort(all)
 	return slices.Compact(all)

@@ -73,6 +73,8 @@ func (r *Reader) newMergedBatch(step batch.Step, inputs [][]listColumn, refs []r
 		total, longest := countItems(inputs[i], refs)
 		if staysRagged := r.padValues[i] == nil; staysRagged { // the column has no padding value
 			raggedItems = append(raggedItems, total)
+		} else if isVector := longest > 0 && longest == r.FixedLists[c.Name]; isVector {
+			fields[i].Shape = withLength(c.Shape, longest)
 		} else {
 			fields[i].Shape = withLength(c.Shape, r.paddedLength(longest))
 		}

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"unicode/utf8"
 
-	"github.com/shardfeed/shardfeed/internal/base/intmath"
+	"github.com/shardfeed/shardfeed/internal/base/fault"
 	"github.com/shardfeed/shardfeed/sampler"
 )
 
@@ -74,7 +74,9 @@ func checkMixSources(children []*Set, names []string, weights []float64) error {
 // initMixture configures s to draw length samples per epoch from its sources, in the proportions given by shares. A
 // length of 0 means the combined length of the sources.
 func (s *Set) initMixture(shares []float64, length int) error {
-	s.setShares(shares)
+	if err := s.setShares(shares); err != nil {
+		return err
+	}
 	s.weightedOrder = func(orderer Orderer) (sampler.Order, error) { return s.newMixtureOrder(orderer, length) }
 	// Build one order now, without shuffling, to validate it and to learn the epoch length if length is 0.
 	order, err := s.weightedOrder(sequentialOrder)
@@ -105,20 +107,17 @@ func (s *Set) newMixtureOrder(orderer Orderer, length int) (sampler.Order, error
 	return sampler.MixtureN(length, sources...)
 }
 
-// setShares sets the fraction of samples to draw from each source and rounds the fractions to integer weights. It warns
-// if rounding changes a fraction by more than 10%.
-func (s *Set) setShares(shares []float64) {
-	s.shares = shares
-	s.weights = integerWeights(shares)
-	sum := float64(intmath.Sum(s.weights))
+// setShares sets the fraction of samples to draw from each source, and converts the fractions to integer weights.
+func (s *Set) setShares(shares []float64) error {
 	for i, share := range shares {
-		drawn := float64(s.weights[i]) / sum
-		if math.Abs(drawn-share) > share/10 {
-			s.warn(fmt.Sprintf("the normalized weight of source %d (%s) was rounded from %.3g to %.3g; "+
-				"for better precision, group the low-weight sources in a nested mixture", i, s.children[i].name, share, drawn))
-			return
+		if share > 0 && share < smallestShare/1.001 { // the margin admits weights such as 1 and 1e-9
+			return fault.Optionf("pipeline: source %d (%s) has a share of %.3g in the mixture, but the smallest share that can be "+
+				"drawn is %g; raise its weight, or set it to 0", i, s.children[i].name, share, smallestShare)
 		}
 	}
+	s.shares = shares
+	s.weights, s.hasFineWeights = mixtureWeights(shares)
+	return nil
 }
 
 // rebuildMixture mixes the sources of s again after they have been packed or bucketed; grouped holds the new sources.

@@ -46,6 +46,37 @@ func approximatelyEqual(got, want float64) bool {
 	return math.Abs(got-want) < min(0.005, want/20+epsilon)
 }
 
+const (
+	// fineScale is the approximate sum of the integer weights of a mixture that has tiny shares. It leaves room to
+	// multiply a weight by a number of rows.
+	fineScale = 1e11
+	// smallestShare is the smallest positive share that a mixture can draw.
+	smallestShare = 100 / fineScale
+)
+
+// mixtureWeights converts shares, which sum to 1 and are 0 or at least smallestShare, to integers that miss no share by
+// more than 1%. isFine reports whether that needs larger integers than those of integerWeights. Small integers are
+// preferred, because saved states depend on them.
+func mixtureWeights(shares []float64) (weights []int, isFine bool) {
+	weights = integerWeights(shares)
+	sum := float64(intmath.Sum(weights))
+	for i, share := range shares {
+		if sum == 0 || math.Abs(float64(weights[i])/sum-share) > share/100 {
+			return fineWeights(shares), true
+		}
+	}
+	return weights, false
+}
+
+// fineWeights converts shares to integers by scaling them, so that smallestShare becomes 100.
+func fineWeights(shares []float64) []int {
+	weights := make([]int, len(shares))
+	for i, share := range shares {
+		weights[i] = int(math.Round(share * fineScale))
+	}
+	return weights
+}
+
 // integerWeights converts shares, which sum to 1, to small integers with approximately the same ratios. For example,
 // [0.25, 0.75] becomes [1, 3]. It tries increasing scale factors and keeps the one with the least rounding error.
 func integerWeights(shares []float64) []int {

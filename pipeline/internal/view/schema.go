@@ -15,6 +15,9 @@ type schema struct {
 	// instead of a column, it is explicitLengthsMarker.
 	BucketColumn string
 
+	// FixedLists has the length of each list column that contains vectors, which PadMultiple must not lengthen.
+	FixedLists map[string]int
+
 	set           *Set // defines the sample numbers in steps
 	tables        []*sourceTable
 	encodesValues bool     // shards.Options.Whole: values carry their types, for reading rows individually

@@ -3,6 +3,7 @@ package view
 import (
 	"cmp"
 	"context"
+	"errors"
 	"math"
 	"slices"
 
@@ -42,6 +43,13 @@ func openStreamSet(cfg stream.Config, length int, mode ReadMode) (*Set, error) {
 	var err error
 	if t.stream, err = stream.Open(cfg); err != nil {
 		return nil, err
+	}
+	// Any list may turn out to be the tokens, which must be truncated. Packing omits the lists that have a fixed length.
+	if spared := t.stream.Head().Traits().SparedLists(cfg.Options.MaxLength); mode.isPacked() && len(spared) > 0 {
+		cfg.Options.Lists = slices.Concat(cfg.Options.Lists, spared)
+		if err := t.stream.Reopen(t.openStream, cfg.Options); err != nil {
+			return nil, errors.Join(err, t.stream.Close())
+		}
 	}
 	t.Table = t.stream.Head() // a table with the stream's first rows
 	s := &Set{
@@ -144,7 +152,9 @@ func (s *Set) mixStreams(shares []float64, length int) error {
 		}
 		totalLength = min(totalLength+child.Len(), endlessLength)
 	}
-	s.setShares(shares)
+	if err := s.setShares(shares); err != nil {
+		return err
+	}
 	s.epochLength = min(cmp.Or(length, totalLength), endlessLength)
 	return nil
 }

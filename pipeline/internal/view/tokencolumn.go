@@ -110,12 +110,31 @@ func (t *sourceTable) chooseBucketColumn(requested string) error {
 		}
 		return err
 	}
+	if err := t.truncateTokenColumn(); err != nil {
+		return err
+	}
 	original := t.Columns()[columnIndex(t.Columns(), t.tokenColumn)]
 	wasRelabeledAsList := !isList(original) // the table itself still reads the column as encoded values
 	if wasRelabeledAsList && t.mayBeEncodedList(original.Name) {
 		return t.openLengthReader(original.Name)
 	}
 	return nil
+}
+
+// truncateTokenColumn opens the table again if Options.MaxLength has spared its token column, whose first rows have
+// one length.
+func (t *sourceTable) truncateTokenColumn() error {
+	if !t.fileTraits().SparesList(t.tokenColumn, t.opts.MaxLength) {
+		return nil
+	}
+	t.opts.Lists = append(slices.Clip(t.opts.Lists), t.tokenColumn)
+	reopened, err := t.openFiles(t.opts)
+	if err != nil {
+		return err
+	}
+	old := t.Table
+	t.Table, t.lengthReader = reopened, reopened
+	return old.Close()
 }
 
 // mayBeEncodedList reports whether the named column might contain lists that are read in serialized form, in which case

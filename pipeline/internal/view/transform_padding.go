@@ -17,6 +17,7 @@ type TransformPadder struct {
 	padValues map[string]float64 // the padding value of each such column
 	maxLength int                // Options.MaxLength
 	multiple  int                // Options.PadMultiple
+	fixed     map[string]int     // the length of each stored list column that contains vectors
 	bucketed  bool               // if so, all lists are padded, and input_ids gets an attention mask
 	warn      func(string)
 	prepadded paddingDetector
@@ -47,6 +48,7 @@ func (r *Reader) NewTransformPadder() (*TransformPadder, error) {
 		padValues: pads,
 		maxLength: opts.MaxLength,
 		multiple:  opts.PadMultiple,
+		fixed:     r.FixedLists,
 		bucketed:  r.set.isBucketed,
 		warn:      opts.Warn,
 	}, nil
@@ -132,7 +134,10 @@ func (p *TransformPadder) padValue(c shards.Column) (pad float64, isPadded bool)
 // resize truncates and pads data according to the options for column c.
 func (p *TransformPadder) resize(c shards.Column, data batch.Column) (batch.Column, error) {
 	pad, isPadded := p.padValue(c)
-	if isPadded || isRagged(c) {
+	multiple := p.multiple
+	if p.isVector(c, data) {
+		multiple = 0
+	} else if isPadded || isRagged(c) {
 		data = p.truncate(data)
 	}
 	if !isPadded {
@@ -142,7 +147,17 @@ func (p *TransformPadder) resize(c shards.Column, data batch.Column) (batch.Colu
 	if encoded == nil {
 		return data, invalidPadError(c, pad)
 	}
-	return p.pad(data, encoded), nil
+	return padLists(data, encoded, multiple), nil
+}
+
+// isVector reports whether data, the rows of column c, is a stored list of fixed length that has kept this length.
+func (p *TransformPadder) isVector(c shards.Column, data batch.Column) bool {
+	length, isFixed := p.fixed[c.Name]
+	if !isFixed || !isRagged(c) {
+		return false
+	}
+	_, longest := countItems([]listColumn{newListColumn(data)}, allRowRefs(data))
+	return longest == length
 }
 
 // truncate applies Options.MaxLength to a column of lists.
@@ -153,13 +168,13 @@ func (p *TransformPadder) truncate(lists batch.Column) batch.Column {
 	return truncateLists(lists, p.maxLength)
 }
 
-// pad returns a copy of lists in which all rows are padded to the same length. padValue holds the raw bytes of one
-// padding element.
-func (p *TransformPadder) pad(lists batch.Column, padValue []byte) batch.Column {
+// padLists returns a copy of lists in which all rows are padded to the same length, which is rounded up to multiple
+// unless that is 0. padValue holds the raw bytes of one padding element.
+func padLists(lists batch.Column, padValue []byte, multiple int) batch.Column {
 	from, refs := []listColumn{newListColumn(lists)}, allRowRefs(lists)
 	_, longest := countItems(from, refs)
 	padded := batch.Column{Field: lists.Field, Rows: lists.Rows, Bool: lists.Bool}
-	padded.Shape = withLength(lists.Shape, padding.Length(max(1, longest), p.multiple))
+	padded.Shape = withLength(lists.Shape, padding.Length(max(1, longest), multiple))
 	padded.Data = make([]byte, padded.Rows*padded.RowBytes())
 	const writeOnes = false
 	copyRows(newListColumn(padded), from, refs, padValue, writeOnes)
@@ -186,7 +201,7 @@ func (p *TransformPadder) attentionMask(tokens batch.Column) batch.Column {
 		_, length := lists.row(row)
 		ones[row] = slices.Repeat([]int64{1}, length)
 	}
-	return p.pad(batch.Ragged(attentionMask, ones), value.EncodeNumber(batch.Int64, 0))
+	return padLists(batch.Ragged(attentionMask, ones), value.EncodeNumber(batch.Int64, 0), p.multiple)
 }
 
 // allRowRefs returns references to all rows of c, treating c as the only source table.

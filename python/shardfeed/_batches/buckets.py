@@ -11,7 +11,7 @@ from dataclasses import replace
 from typing import Any
 
 from .batch import Batch
-from .collate import Columns, Stack, _as_numeric_array, _is_array, bucket
+from .collate import Columns, Stack, _as_numeric_array, _is_array, bucket, default_pad_value
 
 GIVEN_LENGTHS = "*"  # The value of Go's Pipeline.Buckets when the user supplies the lengths.
 
@@ -24,7 +24,7 @@ def padded(join: Columns, rows: Sequence[Any], stack: Stack) -> Batch:
     if not all(isinstance(row, Mapping) and row.keys() == rows[0].keys() for row in rows):
         return join(rows, stack)  # This raises an error that describes the invalid row.
     ragged = [name for name in rows[0] if _is_ragged([row[name] for row in rows])]
-    default_pad = {name: -100 if name == "labels" else 0 for name in ragged}  # Cross-entropy loss ignores -100.
+    default_pad = {name: default_pad_value(name, (row[name] for row in rows)) for name in ragged}
     join_padded = replace(join, pad={**default_pad, **join.pad})
     return bucket(join_padded, "input_ids", rows, stack)  # Without input_ids, this just calls join_padded.
 

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import struct
 import sys
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from operator import countOf
 from typing import TYPE_CHECKING, Any
@@ -118,7 +118,7 @@ class Columns:
     """Collates dict rows into a Batch. Columns are stacked where possible, and become lists otherwise."""
 
     pad: Mapping[str, float | None]  # The padding value by column. None concatenates the rows instead of padding.
-    max_length: int | None  # Lists of numbers are truncated to this length.
+    max_length: int | None  # Lists of numbers are truncated to this length, except for vectors: see find_vectors.
     types: Mapping[str, str]  # The dtypes of the stored columns that no transform changes.
     tensors: bool  # Whether to return torch tensors instead of NumPy arrays.
     pad_multiple: int | None = None  # The padded length is rounded up to a multiple of this.
@@ -126,12 +126,13 @@ class Columns:
     def __call__(self, rows: Sequence[Any], stack: Stack) -> Batch:
         self._check_rows(rows)
         batch = Batch()
+        vectors = find_vectors(rows, self.pad) if self.max_length else set()
         for name in rows[0]:
             values = [row[name] for row in rows]
             if name in self.pad:
                 batch.update(self._pad_column(name, values))
             else:
-                batch[name] = self._stack_column(name, values, stack)
+                batch[name] = self._stack_column(name, values, stack, None if name in vectors else self.max_length)
         return batch
 
     def _check_rows(self, rows: Sequence[Any]) -> None:
@@ -158,7 +159,7 @@ class Columns:
                     f"{list(rows[0])}."
                 )
 
-    def _stack_column(self, name: str, values: list[Any], stack: Stack) -> object:
+    def _stack_column(self, name: str, values: list[Any], stack: Stack, max_length: int | None) -> object:
         """Stack the values of an unpadded column, or return a list if they cannot be stacked."""
         first = values[0]
         if _is_array(first):
@@ -168,8 +169,8 @@ class Columns:
                 return self._convert(stack(values))
             return [self._convert(value) if _is_array(value) else value for value in values]
         dtype = self.types.get(name) or stored_type(values)
-        if self.max_length:
-            values = [v[: self.max_length] if isinstance(v, list) and _begins_with_number(v) else v for v in values]
+        if max_length:
+            values = [v[:max_length] if isinstance(v, list) and _begins_with_number(v) else v for v in values]
         array = _as_numeric_array(values, dtype) if _begins_with_number(first) else None
         if array is None:  # StoredList is our internal subclass of list, so give the user plain lists.
             return [list(value) if type(value) is StoredList else value for value in values]
@@ -216,25 +217,78 @@ class Columns:
         return sys.modules["torch"].from_numpy(numpy.require(array, requirements=["C_CONTIGUOUS", "WRITEABLE"]))
 
 
+def find_vectors(rows: Sequence[Any], padded: Collection[str]) -> set[str]:
+    """Return the columns whose lists have a fixed length, such as embeddings, and must not be truncated or padded.
+
+    A transform may have made them, so only this batch can tell. A vector has one length while the tokens have several.
+    If the tokens have one length too, as in a batch of one row, a vector consists of floats or of zeros and ones, and
+    no list of token IDs has its length. The columns in `padded` are never vectors.
+    """
+    lengths = {
+        name: {len(row[name]) for row in rows if _is_sequence(row.get(name))}
+        for name, value in rows[0].items()
+        if _is_sequence(value)
+    }
+    tokens = [name for name in lengths if name in padded or name in ("input_ids", "tokens")]
+    sequences = tokens or [name for name in lengths if _begins_with_number(rows[0][name])]
+    tokens_vary = any(len(lengths[name]) > 1 for name in sequences)
+    token_lengths = [lengths[name] for name in tokens]
+    uniform = {name for name, found in lengths.items() if len(found) == 1 and found not in token_lengths}
+    if tokens_vary:
+        return uniform
+    if not tokens:
+        return set()
+    id_lengths = [lengths[name] for name in uniform if any(_has_ids(row.get(name)) for row in rows)]
+    return {name for name in uniform if lengths[name] not in id_lengths}
+
+
+def _is_sequence(value: Any) -> bool:
+    return isinstance(value, list) or (_is_array(value) and value.ndim > 0)
+
+
+def _has_ids(value: object) -> bool:
+    """Report whether value contains integers other than 0 and 1."""
+    array = _as_numeric_array(value)
+    return array is not None and array.dtype.kind in "iu" and bool(((array != 0) & (array != 1)).any())
+
+
+def default_pad_value(name: str, values: Iterable[Any]) -> int:
+    """Return the value that pads a column of a bucket: -100 for labels, which the loss ignores, and otherwise 0."""
+    if name not in ("label", "label_ids"):
+        return -100 if name == "labels" else 0
+    arrays = (_as_numeric_array(value) for value in values if value is not None and len(value))
+    return -100 if any(array is not None and array.dtype.kind in "iu" for array in arrays) else 0
+
+
 def bucket(join: Columns, column: str, rows: Sequence[Any], stack: Stack) -> Batch:
     """Collate the rows of a bucket, padding per-token columns and adding attention_mask.
 
-    column is the name of the token column.
+    column is the name of the column that the rows are bucketed by. The mask is for input_ids, if the rows have them.
     """
     all_have_tokens = all(isinstance(row, Mapping) and column in row for row in rows)
     if not all_have_tokens:  # A transform has removed the column, or returned rows that are not dicts.
         return join(rows, stack)
+    vectors = find_vectors(rows, {column, *join.pad}) if join.pad_multiple else set()
+    measured, column = column, _attention_mask_source(column, rows)
+    token_counts = len(rows[0][column]), len(rows[0][measured])
     warn_if_padded(column, [row[column] for row in rows if "attention_mask" not in row])
     rows = [{**row, "attention_mask": row.get("attention_mask", [1] * len(row[column]))} for row in rows]
     default_pad = {}
     for name, value in rows[0].items():
         if numpy.ndim(_as_numeric_array(value)) == 0:  # Scalars and non-numeric values are not padded.
             continue
-        # Pad every list, and any array that has one item per token.
-        if isinstance(value, list) or len(value) == len(rows[0][column]):
-            default_pad[name] = -100 if name == "labels" else 0  # PyTorch's cross-entropy loss ignores -100.
+        # Pad every list, and any array that has one item per token or that the rows are bucketed by.
+        is_sequence = isinstance(value, list) or len(value) in token_counts
+        if is_sequence and name not in vectors:
+            default_pad[name] = default_pad_value(name, (row.get(name) for row in rows))
     join_padded = replace(join, pad={**default_pad, **join.pad}, types={})
     return join_padded(rows, stack)
+
+
+def _attention_mask_source(bucket_column: str, rows: Sequence[Any]) -> str:
+    """Return the column that attention_mask describes. This mirrors attentionMaskSource in Go."""
+    inputs = ("input_ids", "tokens") if bucket_column in ("labels", "label", "label_ids") else ("input_ids",)
+    return next((name for name in inputs if all(_is_sequence(row.get(name)) for row in rows)), bucket_column)
 
 
 def packed(join: Columns, rows: Sequence[Any], stack: Stack, kept: Sequence[str] = (), flatten: bool = False) -> Batch:

@@ -538,7 +538,8 @@ def mix(sets: Iterable[Any] | Mapping[str, Any], weights: Any, length: int | Non
     """Mix several Datasets or Streams by sampling rows from them in proportion to their weights.
 
     length is the number of rows per epoch, and defaults to the total of all sources. For packed Datasets, the weights
-    are proportions of tokens. batch.sources gives the source of each row. timeout has the same meaning as for Dataset.
+    are proportions of tokens. For packed Streams they count packed rows, and for bucketed Datasets they count buckets.
+    batch.sources gives the source of each row. timeout has the same meaning as for Dataset.
 
     Pass a dict to name the sources, in which case weights can also be a dict. With named sources and the Loader's
     allow_changes option, a resumed run can remove sources or add them at any position.
@@ -546,9 +547,10 @@ def mix(sets: Iterable[Any] | Mapping[str, Any], weights: Any, length: int | Non
     If any source is a Stream, the result is a Stream. It is endless unless the mixture or every Stream has a length.
 
     At any point, each source is within one row of its exact share, or within one global batch with a streaming order.
-    Weights are relative, and are rounded to fractions with a denominator of at most 65,536. For a smaller share, nest
-    one mixture in another. batch.samples indexes into the concatenation of all sources. dataset[i] returns the same row
-    in every epoch. mix(...).pack(...) packs each source separately, and preserves the proportions of documents.
+    Weights are relative. A share is rounded by at most 1%, and must be 0 or at least 1e-9. With a tiny share, the
+    counts can be off by a few rows. batch.samples indexes into the concatenation of all sources. dataset[i] returns the
+    same row in every epoch. mix(...).pack(...) packs each source separately, and preserves the proportions of
+    documents.
 
     All sources must have the same columns, types, classes and categories, with three exceptions. Integers of different
     widths become int64. Times use the finest unit of any source. A nested column whose fields differ between sources
@@ -688,6 +690,9 @@ def _restrict_to_column(files: Files, name: str, stored: list[ColumnInfo]) -> Fi
         ):  # A segmentation mask is cropped to match its image.
             return files
         files = files.changed(images=None)
+    has_lists = any(_is_list(column) or column["kind"] in ("value", "json") for column in stored)
+    if has_lists and "max_length" in files.options and name not in ("input_ids", "tokens"):
+        return files  # The other lists decide whether this one has a fixed length, which max_length spares.
     fill = files.options.get("fill")
     if isinstance(fill, Mapping):  # A pandas Series needs no filtering, because it may list unknown columns.
         fill = {
@@ -696,7 +701,7 @@ def _restrict_to_column(files: Files, name: str, stored: list[ColumnInfo]) -> Fi
             if column == "*" or _is_column_or_subfield(column, name)
         }
     files = files.changed(columns=[name], matrices=None, pad=None, pad_multiple=None, fill=fill)
-    if not any(_is_list(column) or column["kind"] in ("value", "json") for column in stored):
+    if not has_lists:
         files = files.changed(max_length=None)
     if not any(column["kind"] in ("image", "value") for column in stored):
         files = files.changed(images=None, image_size=None, image_crop=None, image_flip=None)

@@ -131,11 +131,10 @@ def test_packing_already_padded_rows_warns(tmp_path, left, stored):
     assert 0 not in tokens_in_loss(batches) and "attention_mask" not in batches[0]
 
 
-def test_rounding_a_tiny_mixture_weight_warns(tmp_path):
+def test_tiny_mixture_weight_does_not_warn(tmp_path):
     data = make_parquet_dataset(tmp_path / "a.parquet", n=range(10))
-    with warns_once("weight of source 1", "rounded from 1e-06 to 1.53e-05"):
-        read_two_epochs(mix([data, data], [1 - 1e-6, 1e-6]))
     with does_not_warn():
+        read_two_epochs(mix([data, data], [1 - 1e-6, 1e-6]))
         read_two_epochs(mix([data, data, data, data], [1 / 3, 0.123456, 0, 0.001]))
         read_two_epochs(mix([data, mix([data, data], [999, 1])], [999, 1]))
 

@@ -133,7 +133,7 @@ func (r *batchReader) queueRaggedRanges(pages *inflight.Pages, run *rowRun) {
 		values := &run.record.values[i]
 		for row := run.row; row < run.row+run.rows && r.fields[i].Ragged(); row++ {
 			if begin, end, ok := values.Row(row); ok { // batchLayout reports invalid offsets
-				run.record.file.QueueRange(pages, values.StoredBytes(begin, min(end, begin+r.lists[i].MaxLength), r.sizes[i]))
+				run.record.file.QueueRange(pages, values.StoredBytes(begin, min(end, begin+r.lists[i].Limit()), r.sizes[i]))
 			}
 		}
 	}

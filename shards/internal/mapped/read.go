@@ -270,7 +270,7 @@ func (r *batchReader) batchLayout(samples []int) (batch.Layout, error) {
 				if !ok {
 					return batch.Layout{}, r.invalidOffsetsError(i, &run.record.values[i])
 				}
-				end = min(end, begin+r.lists[i].MaxLength)
+				end = min(end, begin+r.lists[i].Limit())
 				if begin == end {
 					total += int64(len(r.fillText(i, &run.record.values[i], row)))
 				}
@@ -432,7 +432,7 @@ func (r *batchReader) prefetchRun(run *rowRun) {
 			if !ok {
 				continue // copyRun returns the error
 			}
-			end = min(end, begin+r.lists[i].MaxLength)
+			end = min(end, begin+r.lists[i].Limit())
 		}
 		rows := run.record.values[i].StoredBytes(begin, end, size)
 		if len(rows) < largeRow {
@@ -471,7 +471,7 @@ func (r *batchReader) copyRun(targets []target, k int, run *rowRun) error {
 			if !ok {
 				return r.invalidOffsetsError(i, values)
 			}
-			end = min(end, begin+r.lists[i].MaxLength)
+			end = min(end, begin+r.lists[i].Limit())
 			dst := t.Data[t.items*size:]
 			if t.Offsets == nil { // the column is padded
 				width := len(t.Data) / t.Rows

@@ -21,8 +21,8 @@ type Column struct {
 	HasBoolMember bool     // whether any column in Members is boolean
 }
 
-// isList reports whether c contains variable-length lists of numbers or booleans, as opposed to text or binary data.
-func (c Column) isList() bool { return c.Ragged() && (c.Kind == "number" || c.Kind == "bool") }
+// IsList reports whether c contains variable-length lists of numbers or booleans, as opposed to text or binary data.
+func (c Column) IsList() bool { return c.Ragged() && (c.Kind == "number" || c.Kind == "bool") }
 
 // Sizes returns each field's size in bytes per row, or per list item if the field is ragged. It also reports whether
 // any field is ragged.

@@ -4,6 +4,7 @@ import (
 	"maps"
 	"math"
 	"slices"
+	"sync/atomic"
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/base/fault"
@@ -28,6 +29,9 @@ type Selection struct {
 	PadMultiple int
 	Nulls       bool
 	Whole       bool
+
+	// Exemptions has the columns that MaxLength does not apply to. It may be nil.
+	Exemptions *Exemptions
 
 	// Arrange, if not nil, sorts the automatically selected columns of a matrix in place.
 	Arrange func(members []string)
@@ -136,19 +140,33 @@ func Matrix(name string, columns []batch.Field, members []int) (batch.Field, err
 
 // List specifies how the rows of a list column are truncated and padded.
 type List struct {
-	MaxLength int    // longer lists are truncated to this length
+	MaxLength int    // see Limit
 	Pad       []byte // the encoded padding value, or nil for no padding
 	Multiple  int    // if not 0, the padded length is a multiple of this number
 	Warning   string // set if the padding value had to be rounded
+
+	isExempt *atomic.Bool // see Exemptions; may be nil
+}
+
+// unlimited exceeds the length of any list, and can be added to an offset without overflow.
+const unlimited = math.MaxInt / 2
+
+// Limit returns the length to which longer lists are truncated: MaxLength, unless the column is exempt.
+func (l *List) Limit() int {
+	if l.isExempt != nil && l.isExempt.Load() {
+		return unlimited
+	}
+	return l.MaxLength
 }
 
 // Lists returns the truncation and padding settings for each column.
 func (o Selection) Lists(columns []Column) ([]List, error) {
 	lists, hasLists := make([]List, len(columns)), false
 	for i, c := range columns {
-		lists[i].MaxLength = math.MaxInt / 2
-		if c.isList() && o.MaxLength > 0 {
+		lists[i].MaxLength = unlimited
+		if c.IsList() && o.MaxLength > 0 {
 			lists[i].MaxLength, hasLists = o.MaxLength, true
+			lists[i].isExempt = o.Exemptions.flag(c.Name)
 		}
 		hasLists = hasLists || o.KeepsNested(c.Kind)
 	}
@@ -165,7 +183,7 @@ func (o Selection) Lists(columns []Column) ([]List, error) {
 			continue
 		case i < 0:
 			return nil, fault.Optionf("shards: Options.Pad specifies column %q, but the batches have no such column", name)
-		case !columns[i].isList():
+		case !columns[i].IsList():
 			return nil, fault.Optionf("shards: Options.Pad cannot be applied to column %q, "+
 				"which does not contain variable-length lists", name)
 		}

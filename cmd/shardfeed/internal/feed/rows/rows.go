@@ -133,6 +133,9 @@ func (r *Reader) Prepare() error {
 	if table := r.Table(); table != nil {
 		paths = table.Paths()
 	}
+	for _, table := range r.Tables() {
+		r.changes.Spared = append(r.changes.Spared, table.Traits().SparedLists(r.cfg.MaxLength)...)
+	}
 	r.keys = groupColumnsByKey(r.Columns(), paths)
 	return cmp.Or(r.initDecoders(), r.validateFill())
 }
