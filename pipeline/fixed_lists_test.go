@@ -104,18 +104,29 @@ func TestBucketPaddingFitsTheColumn(t *testing.T) {
 	}
 }
 
-// Packing truncates its tokens even if they have one length. Its released states stay valid, because it omits fixed lists.
+// Packing truncates its tokens even if they have one length, and does not mistake a vector for a column with one value per
+// token. Its released states stay valid, because it omits vectors.
 func TestPackingWithFixedLists(t *testing.T) {
-	for _, isStream := range []bool{false, true} {
-		path := writeRowsAsJSON(t, `{"ids": [1, 1, 1, 1], "tags": [1]}`, `{"ids": [1, 1, 1, 1], "tags": [1, 2]}`)
-		packed := filesOrStream(path, isStream).Pack(pipeline.Packing{Length: 6, Column: "ids"})
-		cfg := pipeline.Config{GlobalBatch: 1, Options: shards.Options{MaxLength: 3}}
-		p := openDataset(t, packed, cfg)
-		if got := firstLists(t, p, "position_ids"); got != "[0 1 2 0 1 2]" {
-			t.Errorf("stream %t: the positions are %s, want [0 1 2 0 1 2]", isStream, got)
-		}
-		if _, _, err := openDataset(t, packed, cfg).Resume(withoutFingerprint(p.Cursor(batch.Step{}))); err != nil {
-			t.Errorf("stream %t: %v", isStream, err)
+	for column, rows := range map[string][]string{
+		"ids": {`{"ids": [1, 1, 1, 1], "tags": [1]}`, `{"ids": [1, 1, 1, 1], "tags": [1, 2]}`},
+		"input_ids": {
+			`{"input_ids": [1, 1, 1], "classes": [3, 4, 5, 6, 7]}`,
+			`{"input_ids": [1, 1, 1, 1], "classes": [7, 6, 5, 4, 3]}`,
+		},
+	} {
+		for _, isStream := range []bool{false, true} {
+			packed := filesOrStream(writeRowsAsJSON(t, rows...), isStream).Pack(pipeline.Packing{Length: 6, Column: column})
+			cfg := pipeline.Config{GlobalBatch: 1, Options: shards.Options{MaxLength: 3}}
+			p := openDataset(t, packed, cfg)
+			if got := firstLists(t, p, "position_ids"); got != "[0 1 2 0 1 2]" {
+				t.Errorf("stream %t, column %s: the positions are %s, want [0 1 2 0 1 2]", isStream, column, got)
+			}
+			if slices.ContainsFunc(p.Columns(), func(c shards.Column) bool { return c.Name == "classes" }) {
+				t.Errorf("stream %t: the vectors of classes are packed", isStream)
+			}
+			if _, _, err := openDataset(t, packed, cfg).Resume(withoutFingerprint(p.Cursor(batch.Step{}))); err != nil {
+				t.Errorf("stream %t, column %s: %v", isStream, column, err)
+			}
 		}
 	}
 }

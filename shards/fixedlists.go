@@ -2,13 +2,13 @@ package shards
 
 import (
 	"context"
-	"fmt"
 	"maps"
 	"math"
 	"slices"
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/base/fault"
+	"github.com/shardfeed/shardfeed/internal/rows/traits"
 	"github.com/shardfeed/shardfeed/internal/value"
 	"github.com/shardfeed/shardfeed/shards/internal/histogram"
 	"github.com/shardfeed/shardfeed/shards/internal/schema"
@@ -34,8 +34,7 @@ func (t *Table) findFixedLists(opts Options) error {
 	t.traits.FixedLists = lists.Fixed(opts.sequenceColumns())
 	for _, name := range t.traits.SparedLists(opts.MaxLength) {
 		opts.exemptions.Add(name)
-		reason := fmt.Sprintf("the lists in column %q have a fixed length, and are no longer truncated", name)
-		t.traits.Corrections = append(slices.Clip(t.traits.Corrections), reason)
+		t.traits.Corrections = append(slices.Clip(t.traits.Corrections), traits.SparedListCorrection(name))
 	}
 	return nil
 }

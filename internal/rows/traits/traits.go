@@ -93,6 +93,11 @@ func (t Traits) SparedLists(maxLength int) []string {
 	return slices.DeleteFunc(slices.Sorted(maps.Keys(t.FixedLists)), func(name string) bool { return !t.SparesList(name, maxLength) })
 }
 
+// SparedListCorrection returns the entry of Traits.Corrections for a column in Traits.SparedLists.
+func SparedListCorrection(column string) string {
+	return `the lists in column "` + column + `" have a fixed length, and are no longer truncated`
+}
+
 // SameSource reports whether t and other describe the same source. Each source allocates a separate Units map, so the
 // map's address identifies the source.
 func (t Traits) SameSource(other Traits) bool {

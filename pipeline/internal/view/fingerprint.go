@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/shardfeed/shardfeed/internal/rows/fingerprint"
+	rowtraits "github.com/shardfeed/shardfeed/internal/rows/traits"
 )
 
 // Fingerprint returns the fingerprint of the set's files, which is zero if it has none. The first call reads excerpts
@@ -37,7 +38,7 @@ func (s *Set) Fingerprint() fingerprint.Dataset {
 // Corrections returns the Traits.Corrections of all tables and streams of the set, and those of its operations.
 func (s *Set) Corrections() (all []string) {
 	for _, t := range s.tables() {
-		all = append(all, t.fileTraits().Corrections...)
+		all = append(all, t.corrections()...)
 		if t.hasReorderedMatrix {
 			all = append(all, "the columns of a matrix now have the order of the first source")
 		}
@@ -47,6 +48,18 @@ func (s *Set) Corrections() (all []string) {
 	}
 	slices.Sort(all)
 	return slices.Compact(all)
+}
+
+// corrections returns the Traits.Corrections that affect the batches. Packed rows don't contain the fixed lists.
+func (t *sourceTable) corrections() []string {
+	traits := t.fileTraits()
+	all := slices.Clone(traits.Corrections)
+	if t.readMode.isPacked() && !t.isTransformed() {
+		for column := range traits.FixedLists {
+			all = slices.DeleteFunc(all, func(reason string) bool { return reason == rowtraits.SparedListCorrection(column) })
+		}
+	}
+	return all
 }
 
 // HasOnlyFiles reports whether all tables of the set are files, so that its fingerprint covers all rows.

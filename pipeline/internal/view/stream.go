@@ -44,8 +44,10 @@ func openStreamSet(cfg stream.Config, length int, mode ReadMode) (*Set, error) {
 	if t.stream, err = stream.Open(cfg); err != nil {
 		return nil, err
 	}
-	// Any list may turn out to be the tokens, which must be truncated. Packing omits the lists that have a fixed length.
-	if spared := t.stream.Head().Traits().SparedLists(cfg.Options.MaxLength); mode.isPacked() && len(spared) > 0 {
+	// The tokens must be truncated even if their first rows have one length. Without a usual name, they may be any list.
+	head := t.stream.Head()
+	tokensAreUnknown := mode.isPacked() && !hasColumn(head.Columns(), inputIDs) && !hasColumn(head.Columns(), "tokens")
+	if spared := head.Traits().SparedLists(cfg.Options.MaxLength); tokensAreUnknown && len(spared) > 0 {
 		cfg.Options.Lists = slices.Concat(cfg.Options.Lists, spared)
 		if err := t.stream.Reopen(t.openStream, cfg.Options); err != nil {
 			return nil, errors.Join(err, t.stream.Close())
