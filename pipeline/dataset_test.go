@@ -140,7 +140,10 @@ func TestRandomlyComposedDatasetsYieldExpectedTokens(t *testing.T) {
 		m, share := randomComposition(random, files, random.IntN(3)), 0.0
 		switch m.Dataset = group(m.Dataset); round % 3 {
 		case 1:
-			m.Dataset = pipeline.Concat(m.Split(0.4, random.Uint64(), nil))
+			seed := random.Uint64()
+			if mayRepeat := m.resampled || len(slices.Compact(slices.Sorted(slices.Values(m.documents)))) < len(m.documents); !mayRepeat {
+				m.Dataset = pipeline.Concat(m.Split(0.4, seed, nil))
+			}
 		case 2:
 			share, m.resampled, m.documents = float64(1+random.IntN(9))/10, true, slices.Concat(m.documents, files[1].documents)
 			m.Dataset = pipeline.Mix([]pipeline.Dataset{m.Dataset, group(files[1].Dataset)}, []float64{1 - share, share}, 500)
@@ -149,6 +152,9 @@ func TestRandomlyComposedDatasetsYieldExpectedTokens(t *testing.T) {
 		cfg.Cache = cache
 		t.Run(fmt.Sprint(round, " ", m.name, " ", cfg.Order), func(t *testing.T) {
 			p, epoch := openDataset(t, m.Dataset, cfg), round%5
+			if m.resampled { // a fixed draw that omits rows has no later epochs
+				epoch = 0
+			}
 			whole := readTokenRows(t, m.Dataset, cfg, p.Cursor(batch.Step{Epoch: epoch, Index: -1}))
 			done := round % len(whole)
 			cfg.World = 3

@@ -19,6 +19,8 @@ type openedDataset struct {
 	reader       *view.Reader // copies the rows of set into batches
 	isCustomData bool         // whether the pipeline was created by New, from custom Data
 
+	epochLimit *singleEpochLimit // nil unless all epochs would omit the same rows
+
 	imageCorrections []string // the reasons why v0.12.0 decoded the images to other values
 
 	transformSem *semaphore.Weighted // limits the number of concurrent stream transforms

@@ -50,9 +50,9 @@ type Data interface {
 // are decoded like those of files. Pass Options.Fill and Options.Types when you open that table. They cannot be
 // applied later, so Open returns an error if Config.Options would change the table's values.
 func Own(name string, data Data) Dataset {
-	rows := data.Len()
+	rows, identity := data.Len(), view.CustomIdentity(data)
 	return Dataset{open: func(common openOptions, use view.ReadMode) (*view.Set, error) {
-		return view.OpenCustom(name, data, rows, orderedopen.Hooks(common.Options), use, common.readLimit)
+		return view.OpenCustom(name, data, identity, rows, orderedopen.Hooks(common.Options), use, common.readLimit)
 	}}
 }
 

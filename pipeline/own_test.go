@@ -176,7 +176,13 @@ func TestCustomDataYieldsSameBatchesAsFile(t *testing.T) {
 			}
 			t.Run(operation+", "+grouping, func(t *testing.T) {
 				random := rand.New(rand.NewPCG(uint64(i), uint64(k)))
-				build := func(a, b set) set { return groupings[grouping](operations[operation](a, b)) }
+				build := func(a, b set) set {
+					d := operations[operation](a, b)
+					if operation == "weighted" && grouping != "rows" && grouping != "padded" { // all epochs use one draw
+						d = d.Select(indicesBelow(30))
+					}
+					return groupings[grouping](d)
+				}
 				files, own, both := build(firstFile, secondFile), build(first.dataset(), second.dataset()), build(first.dataset(), secondFile)
 
 				cfg := pipeline.Config{GlobalBatch: 4, World: 1 + (i+k)%4, Seed: random.Uint64(), Origins: true}

@@ -103,6 +103,9 @@ func (p *Pipeline) read(ctx context.Context, step batch.Step) (*batch.Batch, bat
 	if context.Cause(ctx) == ErrClosed {
 		return nil, step, ErrClosed
 	}
+	if err := p.epochLimit.enter(step.Epoch); err != nil {
+		return nil, step, err
+	}
 	b, step, err := p.skipper.read(ctx, step)
 	if err != nil && context.Cause(ctx) == ErrClosed {
 		err = ErrClosed
@@ -113,6 +116,9 @@ func (p *Pipeline) read(ctx context.Context, step batch.Step) (*batch.Batch, bat
 // fetch loads the batch for step. It is called by the loader's workers, whose ctx is already set up to be canceled
 // when the pipeline is closed.
 func (p *Pipeline) fetch(ctx context.Context, step batch.Step) (*batch.Batch, error) {
+	if err := p.epochLimit.enter(step.Epoch); err != nil {
+		return nil, err
+	}
 	b, _, err := p.skipper.read(ctx, step)
 	return b, err
 }
@@ -122,6 +128,7 @@ func (p *Pipeline) fetch(ctx context.Context, step batch.Step) (*batch.Batch, er
 // custom loader. Unlike io.Seeker, it does not set a position, because each call to Read specifies its step.
 func (p *Pipeline) Seek(epoch, skip int) {
 	p.epoch.Store(int64(epoch))
+	_ = p.epochLimit.enter(epoch) // reading a step of the epoch returns the same error
 	p.prepareStreams(p.plan(), epoch, skip)
 }
 
@@ -165,6 +172,7 @@ func (p *Pipeline) From(ctx context.Context, c sampler.Cursor, epochs int) iter.
 func (p *Pipeline) Resume(c sampler.Cursor) (epoch, skip int, err error) {
 	p.resumeMu.Lock()
 	defer p.resumeMu.Unlock()
+	c.Order = p.set.TrimWholeDrawSelections(c.Order)
 	next, at, err := resumer{openedDataset: &p.openedDataset, initialPlan: p.initialPlan}.resume(c)
 	if err != nil {
 		return 0, 0, err
@@ -178,6 +186,7 @@ func (p *Pipeline) Resume(c sampler.Cursor) (epoch, skip int, err error) {
 		return 0, 0, err
 	}
 	p.epoch.Store(int64(at.Epoch))
+	p.epochLimit.resume(c)
 	return at.Epoch, at.Step, nil
 }
 

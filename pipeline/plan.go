@@ -30,6 +30,8 @@ type samplingPlan struct {
 	splitter stepSplitter        // for Config.Accumulation
 	stream   *streamPlan         // replaces runState if there are streams; nil otherwise
 
+	fixedDrawQueries // set only in the initial plan
+
 	files       fingerprint.Files // identifies the data in cursors
 	filesPrefix string            // files, encoded
 

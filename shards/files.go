@@ -25,7 +25,7 @@ func newFingerprintListing(ctx context.Context, found *discover.Found) *fingerpr
 	if x := found.Index; x != nil && x.NumListed() > 0 {
 		inventory := x.Files
 		file := func(i int) (string, int64) { return inventory.Names[i], inventory.Sizes[i] }
-		return &fingerprint.Listing{Len: x.NumListed(), File: file, Stem: trimExtension}
+		return &fingerprint.Listing{Len: x.NumListed(), File: file, Base: inventory.Base, Stem: trimExtension}
 	}
 	files := found.Files
 	listing := &fingerprint.Listing{Len: len(files), Stem: trimExtension}

@@ -18,6 +18,8 @@ type Listing struct {
 	Len int
 	// File returns the path or URL of file i, with forward slashes, and its size.
 	File func(i int) (name string, size int64)
+	// Base is the prefix that File omits from the names in an index, or "".
+	Base string
 	// Stem returns a file name without its extension and compression suffix.
 	Stem func(name string) string
 	// Hash opens file i, and returns the result of hash. On a network mount, it may return the result that it has cached

@@ -30,7 +30,7 @@ var documented = regexp.MustCompile(strings.Join([]string{
 	`produces an empty split`, `splitting by shard requires at least`, `is not supported for streams`,
 	`there are no tokens to pack`, `documents exceed the packed length`, `are bucketed differently`,
 	`cannot skip a missing or corrupt file in a bucketed dataset`, `too many bad samples \(the limit is 500`, `would exceed the pool's limit`,
-	`cannot change to or from reading only weighted sources`,
+	`cannot change to or from reading only weighted sources`, `cannot split a dataset that repeats rows`, `every epoch would omit the same rows`,
 	`no readable samples remain`, `no rows are left to replace them`, `is endless and has no later epochs`, `failed to determine the columns of the dataset: sample`,
 }, "|"))
 

@@ -77,7 +77,8 @@ func withSampler(order sampler.Order, err error) pipeline.Config {
 }
 
 func TestWriteRefusesDrawnRowsBehindOtherOperations(t *testing.T) {
-	most, _ := mixedRows().Split(0.8, 0, nil)
+	withoutRepeats := pipeline.Mix([]pipeline.Dataset{ownRows(1), ownRows(5)}, []float64{1, 1}, 4)
+	most, _ := withoutRepeats.Split(0.8, 0, nil)
 	for name, p := range map[string]*pipeline.Pipeline{
 		"Bucket":        openForTest(t, weightedRows().Bucket(20, ""), pipeline.Config{}),
 		"Split":         openForTest(t, most, pipeline.Config{}),

@@ -80,7 +80,7 @@ func (r *ResumedRun) hasSameData(cfg RunConfig, source view.Source, id int) bool
 	if s := source.Stream(); s != nil {
 		return saved.Digest != nil && saved.Digest.matches(makeNamesRelative(commonFolder(s.Files()), s.Files()))
 	}
-	properties, _ := cfg.describeSource(source, r.initialSlots(), saved.AutoLanes) // addSource or resumeSource reports the error later
+	properties, _ := cfg.describeSource(source, r.initialSlots(), saved.AutoLanes, saved.Properties) // addSource or resumeSource reports the error later
 	return properties == saved.Properties
 }
 
@@ -89,7 +89,7 @@ func (r *ResumedRun) hasSameData(cfg RunConfig, source view.Source, id int) bool
 func (r *ResumedRun) resumeSource(cfg RunConfig, source view.Source, id int) error {
 	saved := &r.Sources[id]
 	saved.Name = cmp.Or(source.Name, saved.Name)
-	properties, err := cfg.describeSource(source, r.initialSlots(), saved.AutoLanes)
+	properties, err := cfg.describeSource(source, r.initialSlots(), saved.AutoLanes, saved.Properties)
 	if err != nil {
 		return err
 	}

@@ -69,7 +69,7 @@ func (r *Run) addSource(cfg RunConfig, source view.Source) (err error) {
 		// An indexed dataset has lanes only with the order "streaming:auto". Save them, so that a resume uses the same.
 		added.AutoLanes = cfg.indexedSourceConfig(source, r.initialSlots()).ChooseLanes()
 	}
-	if added.Properties, err = cfg.describeSource(source, r.initialSlots(), added.AutoLanes); err != nil {
+	if added.Properties, err = cfg.describeSource(source, r.initialSlots(), added.AutoLanes, ""); err != nil {
 		return err
 	}
 	r.Sources = append(r.Sources, added)

@@ -94,12 +94,18 @@ func pathOf(source view.Source) string { return source.Paths()[0] }
 
 // describeSource returns a summary of source that is stored in checkpoints to detect changes. For a stream, it lists
 // the settings. For a random-access dataset, it contains the row count and a checksum that covers the sampling order.
-// slots and autoLanes are used only to build that order.
-func (cfg RunConfig) describeSource(source view.Source, slots int, autoLanes []int) (string, error) {
+// slots and autoLanes are used only to build that order. saved is the summary in the checkpoint, or "".
+func (cfg RunConfig) describeSource(source view.Source, slots int, autoLanes []int, saved string) (string, error) {
 	properties := strings.Join(source.Properties(), ", ")
 	if source.Stream() == nil {
 		order, err := cfg.indexedSourceConfig(source, slots).BuildOrder(autoLanes)
-		return fmt.Sprintf("%d rows in the order %.4x", source.Rows(), sha256.Sum256(fmt.Append(nil, properties, order))), err
+		summarize := func(properties string) string {
+			return fmt.Sprintf("%d rows in the order %.4x", source.Rows(), sha256.Sum256(fmt.Append(nil, properties, order)))
+		}
+		if saved == summarize(strings.Join(source.PropertiesWithAllSelections(), ", ")) { // the form of v0.12.0
+			return saved, err
+		}
+		return summarize(properties), err
 	}
 	if cfg.Order == "sequential" {
 		properties += ", not shuffled"

@@ -96,7 +96,7 @@ func (s *Set) bucketByTokens(b Bucketing) (*Set, error) {
 			strconv.FormatFloat(b.Size, 'f', -1, 64), groups.MaxSize)
 	}
 	maxTokens := int(b.Size)
-	rows := s.freezeWithWarning("bucket") // the plan requires the same rows in every epoch, even if s is weighted
+	rows := s.Freeze() // the plan requires the same rows in every epoch, even if s is weighted
 	cfg := rows.groupConfig(groups.Buckets, maxTokens)
 	// PadMultiple rounds the lengths up, which changes the buckets. So record it in the plan's cache key (Version), and
 	// in checkpoints (addProperty).

@@ -12,14 +12,15 @@ import (
 // validates its batches, and in a customTable, so that all operations can treat it like one local file.
 
 // OpenCustom wraps a custom dataset that has the given number of rows. It reads nothing; the columns are discovered
-// when an operation first needs them.
-func OpenCustom(name string, data Data, rows int, opts shards.Options, mode ReadMode, limit ReadLimit) (*Set, error) {
+// when an operation first needs them. identity is a result of CustomIdentity.
+func OpenCustom(name string, data Data, identity any, rows int, opts shards.Options, mode ReadMode, limit ReadLimit) (*Set, error) {
 	if opts.Whole || len(opts.Matrices) > 0 {
 		return nil, fault.Optionf("pipeline: %s: Options.Whole and Options.Matrices are not supported for custom "+
 			"datasets; remove them from Config (to use them for other sources, pass them to Files)", name)
 	}
 	source := &customSource{
 		name:           name,
+		identity:       identity,
 		data:           data,
 		rows:           rows,
 		isPacked:       mode.isPacked(),

@@ -20,6 +20,7 @@ import (
 type customSource struct {
 	name        string
 	data        Data
+	identity    any           // see CustomIdentity
 	shardsTable *shards.Table // data itself if it is a *shards.Table, and otherwise nil
 	rows        int
 	isPacked    bool         // whether the rows will be packed; text is then treated as plain bytes

@@ -22,14 +22,15 @@ const namesSeparator = "; the sources "
 // Describe returns the description that identifies the dataset in a checkpoint (sampler.Distributed.Data). It is empty
 // for a single, unmodified table whose format was detected automatically.
 func (s *Set) Describe() string {
-	if len(s.properties) < 2 { // a table starts with one property, its number of rows, and each operation adds more
+	properties := s.savedProperties()
+	if len(properties) < 2 { // a table starts with one property, its number of rows, and each operation adds more
 		return ""
 	}
 	names := s.Paths()
 	if len(names) == 1 {
-		return strings.Join(s.properties, "; ")
+		return strings.Join(properties, "; ")
 	}
-	return strings.Join(s.properties, "; ") + namesSeparator + strings.Join(names, ", ")
+	return strings.Join(properties, "; ") + namesSeparator + strings.Join(names, ", ")
 }
 
 // Properties returns the strings that identify the dataset in a checkpoint, such as "100 rows". Each operation on the
@@ -38,7 +39,7 @@ func (s *Set) Properties() []string {
 	if s.properties == nil { // the user's data in pipeline.New records no properties
 		return []string{fmt.Sprintf("%d rows", s.numSamples)}
 	}
-	return s.properties
+	return s.savedProperties()
 }
 
 // Paths returns a short name for each table, which stays the same if the dataset is moved.

@@ -43,6 +43,9 @@
 // epoch ([Set.Len]) can therefore differ from the number of samples (Set.numSamples). Mix numbers its samples exactly
 // as Concat does, and differs only in that order.
 //
+// An operation that follows Mix or Weighted may need the same samples in every epoch, and then fixes one draw of them.
+// fixeddraw.go finds the rows that such a draw omits, and split_overlap.go refuses a split whose sides share a row.
+//
 // Each operation also appends a property to the set: a short string such as "a selection of 3 (…)", with a hash of the
 // rows. A checkpoint stores the properties (describe.go), so that resuming can detect a different dataset. Their
 // wording is therefore a stored format, which package runstate parses.

@@ -21,7 +21,7 @@ const explicitLengthsMarker = "*"
 // column b.Column.
 func (s *Set) bucketByLengths(b Bucketing) (*Set, error) {
 	// Bucketing requires the same rows in every epoch. If s is weighted, freeze one epoch's samples.
-	fixed := s.freezeWithWarning("bucket")
+	fixed := s.Freeze()
 	if fixed.numSamples > math.MaxInt32 {
 		return nil, fixed.errorf("cannot bucket %d rows: the maximum is %d; bucket smaller subsets and then mix them",
 			fixed.numSamples, math.MaxInt32)

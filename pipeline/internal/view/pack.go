@@ -118,7 +118,7 @@ func (s *Set) splitDocumentsAt(t *sourceTable, length int) *Set {
 // the result of openForPacking.
 func (s *Set) packDocuments(p Packing, strategy groups.Strategy) (*Set, error) {
 	// The plan requires the same documents in every epoch. If s is weighted, freeze one epoch's samples.
-	documents := s.freezeWithWarning("pack")
+	documents := s.Freeze()
 	packed, err := documents.planGroups(documents.packingConfig(p, strategy))
 	if err != nil {
 		return nil, err

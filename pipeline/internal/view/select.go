@@ -1,7 +1,6 @@
 package view
 
 import (
-	"fmt"
 	"slices"
 	"sort"
 
@@ -21,9 +20,25 @@ func (s *Set) Select(rows []int) (*Set, error) {
 	if i := slices.IndexFunc(rows, func(row int) bool { return row < 0 || row >= s.Len() }); i >= 0 {
 		return nil, s.errorf("selected index %d is out of range: the dataset has %d %s", rows[i], s.Len(), s.sampleKind())
 	}
-	subset := s.freezeWithWarning("select").SelectUnchecked(rows)
-	subset.addProperty("a selection of %d (%s)", len(rows), hashNumbers(rows))
+	subset := s.SelectUnchecked(rows)
+	subset.isExplicitSelection = true
+	subset.mayRepeat = !isIncreasing(rows)
+	suffix := ""
+	if s.selectsWholeDraw(rows) {
+		suffix = wholeDrawSuffix
+	}
+	subset.addProperty("a selection of %d (%s)%s", len(rows), hashNumbers(rows), suffix)
 	return subset, nil
+}
+
+// isIncreasing reports whether each row is greater than the previous one.
+func isIncreasing(rows []int) bool {
+	for i := 1; i < len(rows); i++ {
+		if rows[i] <= rows[i-1] {
+			return false
+		}
+	}
+	return true
 }
 
 // SelectUnchecked is like Select, but neither validates rows nor records the selection in checkpoints.
@@ -88,6 +103,7 @@ func (s *Set) Freeze() *Set {
 		numSamples:      s.epochLength,
 		sizes:           oneShard(s.epochLength),
 		isFrozen:        true,
+		mayRepeat:       true,
 		inheritedFields: s.inheritedFields,
 	}
 	fixed.scatteredBy = "applying an operation after weighted or mix"
@@ -122,13 +138,3 @@ func IsPermutation(sampleAt func(position int) int, length, samples int) bool {
 
 // sequentialOrder returns an order that visits the samples of s without shuffling.
 func sequentialOrder(s *Set) (sampler.Order, error) { return sampler.Sequential(s.numSamples), nil }
-
-// freezeWithWarning returns a version of s that has the same samples in every epoch. If s is weighted or mixed, it
-// draws the samples once and warns that they will be reused. The warning names the given operation, such as "select".
-func (s *Set) freezeWithWarning(operation string) *Set {
-	if s.isWeightedOrMixed() {
-		s.warn(fmt.Sprintf("%s: calling %s on a weighted or mixed dataset freezes one random sample of its rows, "+
-			"so the same rows may be repeated or omitted in every epoch; call %[2]s first to avoid this", s.name, operation))
-	}
-	return s.Freeze()
-}

@@ -28,6 +28,10 @@ type Set struct {
 
 	// isFrozen marks a selection that Freeze has made from one epoch of child.
 	isFrozen bool
+	// isExplicitSelection marks the result of Select.
+	isExplicitSelection bool
+	// mayRepeat marks a selection that may contain a sample of child more than once.
+	mayRepeat bool
 
 	// source is the index of the outermost join's child that contains this set, or noSource.
 	source int

@@ -38,6 +38,9 @@ func (s *Set) Split(fraction float64, seed uint64, classes []int, wantSecond boo
 	} else {
 		subset, hash = applySplit[int](s, split)
 	}
+	if err := checkSplit(subset); err != nil {
+		return nil, err
+	}
 	s.warnIfSplitWastesDownloads(subset)
 	subset.addProperty("a selection of %d by a split with seed %d (%s)", subset.numSamples, seed, hash)
 	return subset, nil
@@ -66,7 +69,7 @@ type rowSplit struct {
 func applySplit[T int | int32](s *Set, split rowSplit) (subset *Set, hash string) {
 	if split.classes != nil {
 		rows := stratifiedSubset[T](s, split)
-		return selectRows(s.freezeWithWarning("split"), rows), hashNumbers(rows)
+		return selectRows(s, rows), hashNumbers(rows)
 	}
 	// To save memory, store only the smaller subset, and represent the larger subset as its complement.
 	n := s.Len()
@@ -80,9 +83,9 @@ func applySplit[T int | int32](s *Set, split rowSplit) (subset *Set, hash string
 		wantSmaller = split.wantSecond
 	}
 	if wantSmaller {
-		return selectRows(s.freezeWithWarning("split"), smaller), hashNumbers(smaller)
+		return selectRows(s, smaller), hashNumbers(smaller)
 	}
-	return omitRows(s.freezeWithWarning("split"), smaller), hashNumberSeq(complement(smaller, n))
+	return omitRows(s.Freeze(), smaller), hashNumberSeq(complement(smaller, n))
 }
 
 // sortedSamples returns shuffle(i) for each i in [begin, end), in ascending order. shuffle must be a permutation of

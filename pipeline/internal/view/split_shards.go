@@ -50,8 +50,11 @@ func (s *Set) SplitShards(fraction float64, seed uint64, shardSizes []int, wantS
 		wantSmaller = !firstIsSmaller
 	}
 	ranges := shardRanges(shardSizes, func(shard int) bool { return smaller.contains[shard] == wantSmaller })
-	fixed := s.freezeWithWarning("split") // s itself or, if s is weighted or mixed, the samples of one epoch
+	fixed := s.Freeze() // s itself or, if s is weighted or mixed, the samples of one epoch
 	subset := fixed.selectRanges(ranges)
+	if err := checkSplit(subset); err != nil {
+		return nil, err
+	}
 
 	// Record the split for checkpoints, so that resuming detects a change.
 	hash := hashNumbers(slices.Concat(ranges.starts, ranges.lengths))

@@ -23,7 +23,7 @@ func (s *Set) Weighted(weights []float64, length int) (*Set, error) {
 	}
 	// weights[i] must refer to the same row in every epoch. If s is itself weighted or mixed, its rows vary between
 	// epochs, so one epoch's rows are frozen. Otherwise base is simply s.
-	base := s.freezeWithWarning("weighted")
+	base := s.Freeze()
 
 	// The result selects all samples of base under the same numbers. Only its sampling order differs.
 	sameSample := func(sample int) int { return sample }

@@ -235,6 +235,8 @@ class Dataset(_Base):
         For a stratified split, set stratify to a column name or to one value per row. Each group of rows with the same
         value is then split by the fraction, rounded to whole rows.
 
+        Raises ValueError if a repeated row would be in both Datasets, so split before you repeat rows.
+
         by="shard" assigns whole shards, so reading one split of a remote dataset downloads nothing from the other. A
         shard is the unit that is fetched at once, such as a Parquet row group, a tar file, or a few small files. The
         result depends only on the seed and the shards' row counts, so it is the same on all ranks, with or without an
@@ -269,6 +271,7 @@ class Dataset(_Base):
         """Return a Dataset that samples `length` rows per epoch with replacement, given one weight per row.
 
         Apply this operation last. dataset[i], custom samplers and later operations see the same rows in every epoch.
+        If those lack some rows, a loader that shuffles raises ValueError in its second epoch, unless you apply select.
         """
         return _apply_operation(
             "weighted", [self], Floats=operations.to_float_array("weights", weights), Length=_epoch_length(length)
@@ -384,6 +387,19 @@ class Dataset(_Base):
         """Describe how the files differ from an earlier result of _fingerprint, or return "" if they match."""
         current = self._fingerprint()
         return "" if saved == current else fingerprints.mismatch(self._open(), saved, current)
+
+    def _has_draw(self) -> bool:
+        """Report whether weighted or mix was applied. A subclass may not have called the constructor."""
+        files = vars(self).get("_files")
+        return isinstance(files, Operation) and files.has_draw()
+
+    def _omitted_row(self) -> str:
+        """Name a row that no index refers to because weighted or mix did not draw it, or return ""."""
+        return str(self._ask(methodcaller("call", {"OmittedRow": True}))) if self._has_draw() else ""
+
+    def _description_with_all_selections(self) -> str:
+        """Describe the operations as v0.12.0 did, which also listed a selection of all rows of a draw."""
+        return "; ".join(self._ask(methodcaller("call", {"AllSelections": True})))
 
     def _close_feed(self) -> None:
         feed, self._feed = self._feed, None

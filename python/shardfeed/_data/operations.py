@@ -74,6 +74,11 @@ class Operation(Files):
         """Return the column names passed to pack(keep=...) in this operation or any of its inputs."""
         return [*self._arguments.get("Keep", ()), *(name for part in self._of for name in part.kept())]
 
+    def has_draw(self) -> bool:
+        """Report whether this operation or one of its inputs is weighted or mix."""
+        inputs = (part for part in self._of if isinstance(part, Operation))
+        return self._name in ("weighted", "mix") or any(part.has_draw() for part in inputs)
+
     def changed(self, **options: object) -> Files:
         """Return a copy with the given options overridden in every source dataset."""
         other = copy(self)

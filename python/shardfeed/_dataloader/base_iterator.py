@@ -77,6 +77,7 @@ class BaseIterator(_BaseDataLoaderIter):
         if torchdata_state is not None:
             position.pending = self._convert_torchdata_state(torchdata_state, loader, samplers)
         self._began_from = position.loaded  # a property that returns position.pending, now a Record or None
+        position.fixed_draw.begin_iteration(samplers, position.current, self._began_from)
         self._samplers = samplers
         is_iterable = isinstance(loader.dataset, IterableDataset)
         self._tracks_epoch_in_state = is_iterable and resume_checks.tracks_epoch_in_state(loader.dataset)

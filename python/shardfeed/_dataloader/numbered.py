@@ -144,6 +144,7 @@ def _fetch(
     """
     times = position.times
     times.runs_code = True
+    samplers = SamplerStack.of(loader)
     position.save_check.note_numbered_batches()
     resumes.note_numbered_batches(times)
     with using_gpu(gpu):
@@ -158,6 +159,7 @@ def _fetch(
                 times.schedule_reports(position, stats_label(loader.dataset), ranks.rank_and_world_size()[0], stats)
             is_first = False
             epoch, number_in_epoch, indices = undelivered.popleft()
+            position.fixed_draw.enter_epoch(samplers, epoch)
             changes.note_batch(epoch, number_in_epoch)
             if result.skipped:
                 result = check_bad_rows(position, result)

@@ -80,6 +80,7 @@ class TableInfo(TypedDict, total=False):
     buckets: str
     streams: bool
     endless: bool
+    epoch_limit: str
     workers: int
     cores: int
     prefetch: int

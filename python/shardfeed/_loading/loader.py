@@ -513,6 +513,7 @@ class Loader:
             position.check_epoch(reader, sampler_epoch)
             epoch, skip, digest = position.start(reader)
             self._advise_on_start(epoch, skip)
+        reader.enter_epoch(epoch, self._times.batches)
         if skip or position.is_loaded():
             _frameworks.resumes.positioned.add(self._times)
         length = None if self._own is not None or self._keeps_position() else reader.table_of(epoch)["batches"]

@@ -161,6 +161,7 @@ def _move_and_collate(
             if type(batch) is Interruption:
                 yield batch
                 continue
+            reader.enter_epoch(step.epoch)
             changes.note_batch(step.epoch, step.number)
             parts.note_step(step)
             if is_training:

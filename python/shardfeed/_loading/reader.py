@@ -24,9 +24,11 @@ from contextlib import closing, suppress
 from functools import partial
 from typing import TYPE_CHECKING, Any, cast
 
+from .._base.warning import warn
 from .._batches.batch import Batch
 from .._batches.step import Step
 from .._data.bad_rows import ALL
+from .._data.draws import describe_fixed_draw
 from .._data.source import Source
 from .._feed.calls import Calls, TableInfo, WorkerEnded
 from .._feed.layout import Layout
@@ -60,6 +62,9 @@ class Reader:
     # The entries of `table` that differ in an epoch that finishes on the old files: see Go's feed.EpochTable.
     _old_files: dict[str, Any] | None = None
     initial_order = ""  # table["order"] before any state was loaded
+    _epoch_limit: str | None = None  # the result of _find_epoch_limit, or None before the first iteration
+    _only_epoch: int | None = None  # the epoch that the run is limited to: see enter_epoch
+    _resumed_batches = 0  # the batches of that epoch that a loaded state has read
     _bookmarks: Bookmarks | None = None  # None unless the data has Streams
     _is_new = True  # true until the current process begins an iteration over Streams
     # Without workers, a LocalJobRunner runs the Stream transforms in this process, one per reader process. This list
@@ -219,6 +224,30 @@ class Reader:
 
     # Reading batches.
 
+    def enter_epoch(self, epoch: int, delivered: int | None = None) -> None:
+        """Record that the program reads `epoch`. Raise ValueError if it would omit the same rows as an earlier one.
+
+        `delivered` counts the batches so far. If they are less than an epoch, the program may only have peeked at them.
+        """
+        if self._epoch_limit is None:
+            self._epoch_limit = self._find_epoch_limit()
+        if not self._epoch_limit:
+            return
+        has_read_epoch = delivered is None or self._resumed_batches + delivered >= self.table["batches"]
+        if self._only_epoch is not None and epoch > self._only_epoch and has_read_epoch:
+            raise ValueError(f"Cannot start another epoch: {self._epoch_limit}.")
+        self._only_epoch = epoch
+
+    def _find_epoch_limit(self) -> str:
+        """Return the reason why the program may read only one epoch, or ""."""
+        if self.source.files is not None:  # the reader process has checked the data, and has warned
+            return self.table.get("epoch_limit", "")
+        shuffles = not self.request["OwnSampler"] and self.request["Order"] != "sequential"
+        problem = describe_fixed_draw(self.source.data) if shuffles else ""
+        if problem:
+            warn(f"Starting a second epoch will fail: {problem}.")
+        return problem
+
     def batches(self, epoch: int, skip: int, prefetch_next: bool) -> Generator[tuple[Step, Batch], None, None]:
         """Yield an epoch's batches, starting at batch `skip`. If prefetch_next is set, also prefetch the next epoch."""
         end = self.table_of(epoch)["batches"]
@@ -343,6 +372,9 @@ class Reader:
         resumed = self.calls().call({"Resume": cursor})
         epoch, skip = resumed["Epoch"], resumed["Skip"]
         self._use_resumed_order(resumed)
+        if epoch or skip:  # the saved run has read batches
+            self._only_epoch = epoch if skip else epoch - 1
+            self._resumed_batches = skip or self.table["batches"]
         if self._bookmarks is not None:  # the data is a Stream
             self._bookmarks.load(cursor.get("bookmarks", ""), epoch, skip)
             # If the process is restarted, it gets this cursor too. Go must not require the other ranks' bookmarks then.

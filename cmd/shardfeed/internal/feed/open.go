@@ -142,6 +142,8 @@ func (s *server) open(ctx context.Context, c callConn) error {
 		return err
 	}
 	p := s.pipeline
+	s.draws = p.Plan().(fixedDrawQueries)
+	t.EpochLimit = r.translateOptionNames(s.draws.TakeEpochLimit())
 	t.Rows = p.Len()
 	t.Batches = p.Steps()
 	t.Order = p.Cursor(batch.Step{}).Order
@@ -170,6 +172,13 @@ func (s *server) open(ctx context.Context, c callConn) error {
 	}
 	s.setLegacyColumnTypes(ctx)
 	return s.loadDeclaredTypes(ctx)
+}
+
+// fixedDrawQueries is implemented by the plan of a newly opened pipeline, which documents the methods.
+type fixedDrawQueries interface {
+	TakeEpochLimit() string
+	OmittedRow() (string, error)
+	PropertiesWithAllSelections() []string
 }
 
 // samplerPrefetchSteps is the number of steps to prefetch from a Python sampler when Config.AutoWorkers is set.

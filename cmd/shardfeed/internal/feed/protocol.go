@@ -137,6 +137,10 @@ type Table struct {
 	Prefetch   int                 `json:"prefetch"`
 	MaxAhead   int                 `json:"window"` // maximum number of batches sent but not yet consumed
 
+	// EpochLimit says why a Loader may read only one epoch, or is "". Python enforces the limit, so that it is unaffected
+	// by prefetching and by a restart of this process.
+	EpochLimit string `json:"epoch_limit,omitempty"`
+
 	// Snapshots is the result of pipeline.Pipeline.Snapshots. Python includes it in later requests, so that they read
 	// the same files.
 	Snapshots [][]byte `json:"snapshots"`
@@ -212,6 +216,10 @@ type Call struct {
 	Stamp bool
 	// Units requests the result of pipeline.Pipeline.Units.
 	Units bool
+	// OmittedRow requests the name of a row that the dataset lacks because of a fixed draw, or "".
+	OmittedRow bool
+	// AllSelections requests the dataset's properties, with the selections of whole draws that Table.Order omits.
+	AllSelections bool
 	// Lost requests the result of pipeline.Pipeline.LostRows.
 	Lost bool
 	// Waiting requests a string that describes what the pipeline is blocked on, for a timeout message.

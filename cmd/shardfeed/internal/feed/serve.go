@@ -25,6 +25,7 @@ type server struct {
 	table    Table
 	pipeline *pipeline.Pipeline
 	loader   *loader.Loader[*batch.Batch] // holds the worker and prefetch settings that iterations share
+	draws    fixedDrawQueries
 	reads    readCounter
 	rows     *rows.Reader // encodes individual rows; nil unless Python reads rows
 	scan     *fileScan    // nil unless Request.Scan is set

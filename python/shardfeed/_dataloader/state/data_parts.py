@@ -108,6 +108,8 @@ def _compare(old: DataPart, found: _Found, is_read_in_full: bool) -> Iterator[Ch
         yield Change(f"{changed} {difference} (in {found.where}). Resume with the same files.", may_be_new_data)
     elif new.checksum == old.checksum or new.length != old.length:
         return
+    elif is_dataset and _has_selections_of_v0_12(found.value, old):
+        return
     elif is_dataset or isinstance(found.value, Subset):
         yield Change(
             f"{changed} {found.where} selects other rows, so held-out rows may be trained on. Use the same split as in "
@@ -124,11 +126,19 @@ def _compare(old: DataPart, found: _Found, is_read_in_full: bool) -> Iterator[Ch
         yield Change(f"{changed} {found.where} has different file names. Resume with the same files.", may_be_new_data)
 
 
+def _has_selections_of_v0_12(dataset: Dataset, old: DataPart) -> bool:
+    return dataset._has_draw() and old.checksum == _selection_checksum(dataset._description_with_all_selections())
+
+
+def _selection_checksum(description: str) -> int:
+    """Return a checksum of the selections in a shardfeed.Dataset's description, which is 0 if there are none."""
+    return crc32("".join(_SELECTION.findall(description)).encode())
+
+
 def _describe(found: _Found) -> DataPart:
     length = dataset_length(found.value)
     if isinstance(found.value, Dataset):
-        selections = "".join(_SELECTION.findall(found.value._table["order"]))
-        return DataPart(length, crc32(selections.encode()), files=found.value._fingerprint())  # 0 without a selection
+        return DataPart(length, _selection_checksum(found.value._table["order"]), files=found.value._fingerprint())
     if isinstance(found.value, Subset):
         return DataPart(length, full_fingerprint(found.value.indices))
     names = numpy.fromiter(map(_base_name_checksum, found.value), "<u4")
