@@ -290,6 +290,10 @@ func (r Request) describeColumns(p *pipeline.Pipeline) (all []Column, err error)
 			r.Warn(fmt.Sprintf("column %q contains lists of uint8, which are returned as bytes; "+
 				"to get a tensor, pass pad={%q: 0}", c.Name, c.Name))
 			c.Kind = "binary"
+		// Naming the column in Pad would truncate it.
+		case isMissingPad && p.Table() != nil && p.Table().Traits().FixedLists[c.Name] > 0:
+			all = append(all, Column{Field: c.Field, Kind: c.Kind, Pad: true})
+			continue
 		case isMissingPad:
 			return nil, missingPadError(c.Name)
 		case r.Fill[c.Name] != nil && (c.Kind == "string" || c.Kind == "binary"):
