@@ -30,6 +30,7 @@ class Files:
     groups = ""  # The operation that grouped the rows: "pack", "bucket", or "" for none.
     is_streamed = False  # Whether these are the files of a single Stream.
     flatten = False  # The flatten argument of pack.
+    is_end_to_end = False  # Whether all rows are packed with strategy="concat".
     # Whether this is a selection from a Hugging Face dataset. Earlier releases read a copy of the selected rows, so
     # their saved states do not mention the selection.
     was_copied = False

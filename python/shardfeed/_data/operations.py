@@ -46,6 +46,7 @@ class Operation(Files):
         self.options = _merge_options(of)
         self.groups = name if name in ("pack", "bucket") else of[0].groups
         self.flatten = arguments.get("Flatten", of[0].flatten)
+        self.is_end_to_end = arguments.get("Strategy") == "concat" or all(part.is_end_to_end for part in of)
         self.timeout = max(part.timeout for part in of)
         self.warned = of[0].warned
         self.warned.update(*(part.warned for part in of[1:]))

@@ -62,9 +62,14 @@ def check_skip_count(saved_batches: int, requested_batches: int) -> None:
         )
 
 
-def check_first_batch(
-    loader: object, reader: Reader, sampler: OwnSampler | None, prepared: bool, batch: object
-) -> bool:
+def check_packed_batch(reader: Reader, batch: object) -> bool:
+    """Check an iteration's first batch if it is packed and for a Trainer. Return True if it needs use_cache=False."""
+    files = reader.source.files
+    trainer = trainers.calling_trainer() if files and files.groups == "pack" else None
+    return trainer is not None and trainers.keep_documents_apart(trainer, batch, bool(files and files.is_end_to_end))
+
+
+def check_first_batch(loader: object, reader: Reader, sampler: OwnSampler | None, prepared: bool) -> bool:
     """Warn about settings that Accelerate or Trainer would apply to a DataLoader, but not to a Loader.
 
     sampler is the custom sampler, if any. prepared is true if the Loader was passed to Accelerate's prepare.
@@ -73,7 +78,7 @@ def check_first_batch(
     trainer = trainers.calling_trainer()
     if trainer is None and not prepared:
         return False
-    problems = [] if trainer is None else list(_trainer_warnings(trainer, loader, reader, sampler, batch))
+    problems = [] if trainer is None else list(_trainer_warnings(trainer, loader, reader, sampler))
     if sampler is not None:
         problems.append(_unsharded_sampler_warning(sampler, reader.table["rows"], reader.place.world_size))
     for problem in filter(None, problems):
@@ -81,14 +86,10 @@ def check_first_batch(
     return True
 
 
-def _trainer_warnings(
-    trainer: Any, loader: object, reader: Reader, sampler: OwnSampler | None, batch: object
-) -> Iterator[str]:
+def _trainer_warnings(trainer: Any, loader: object, reader: Reader, sampler: OwnSampler | None) -> Iterator[str]:
     """Compare the Trainer's settings with the Loader's. Each check yields a warning, or "" if it passes."""
     grouping = reader.source.files.groups if reader.source.files else ""  # set by pack() and bucket()
-    if grouping == "pack":
-        yield trainers.attention_leak_warning(trainer, batch)  # the model may let packed documents attend to each other
-    # The remaining warnings apply only to the training data, and only without a custom sampler.
+    # The warnings apply only to the training data, and only without a custom sampler.
     if sampler is not None or not trainers.is_training_loader(trainer, loader):
         return
     if not grouping:

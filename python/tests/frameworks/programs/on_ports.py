@@ -21,7 +21,7 @@ from torch.utils.data import BatchSampler, DataLoader, DistributedSampler, Rando
 
 from common import fork_ranks
 from scenarios import scenario
-from shardfeed import Dataset, Loader, write
+from shardfeed import Dataset, Loader, concat, write
 from with_transformers import ShardTrainer
 
 
@@ -195,7 +195,7 @@ def warns_about_ignored_trainer_options():
 
 
 @scenario
-def warns_if_model_mixes_packed_documents():
+def stops_if_model_mixes_packed_documents():
     sizes = dict(
         vocab_size=8,
         hidden_size=8,
@@ -204,15 +204,65 @@ def warns_if_model_mixes_packed_documents():
         num_attention_heads=2,
         num_key_value_heads=2,
     )
-    llama = transformers.LlamaForCausalLM(transformers.LlamaConfig(**sizes))
     hybrid = transformers.Lfm2ForCausalLM(transformers.Lfm2Config(**sizes, layer_types=["conv", "full_attention"]))
-    for model, use_cache, words in (
-        (llama, False, ""),
-        (llama, True, "use_cache = False"),
-        (hybrid, False, "flatten=True"),
-    ):
-        with warns_once(words) if words else does_not_warn():
-            train(Loader(Dataset("documents").pack(8), 2), model, use_cache=use_cache)
+    documents = Dataset("documents")
+    for packed in documents.pack(8), concat([documents.pack(8), documents.pack(8, strategy="concat")]):
+        loader = Loader(packed, 2)
+        for _ in range(2):  # a second attempt fails too
+            with pytest.raises(ValueError, match="attend to each other.*flatten=True.*strategy=.concat"):
+                train(loader, hybrid)
+    with warns_once("flatten=True"):
+        train(Loader(documents.pack(8, strategy="concat"), 2), hybrid)
+    bloom = transformers.BloomForCausalLM(transformers.BloomConfig(vocab_size=8, hidden_size=8, n_layer=1, n_head=2))
+    with pytest.raises(ValueError, match="attend to each other.*Dataset.bucket"):
+        train(Loader(documents.pack(8), 2), bloom)
+    with does_not_warn():
+        labeled = dict(transform=lambda row: {**row, "labels": row["input_ids"]}, num_workers=0)
+        train(Loader(documents.bucket(8), 1, **labeled), bloom)
+
+
+@scenario
+def packed_rows_have_the_loss_of_their_documents():
+    class RecordingTrainer(transformers.Trainer):
+        def get_train_dataloader(self):
+            return loader
+
+        def get_eval_dataloader(self, eval_dataset=None):
+            return loader
+
+        def compute_loss(self, model, inputs, return_outputs=False, **options):
+            outputs = self.call_model(model, inputs)
+            losses.append(outputs.loss.item() * (inputs["labels"][:, 1:] != -100).sum().item())
+            return (outputs.loss, outputs) if return_outputs else outputs.loss
+
+        def call_model(self, model, inputs):
+            return model(**inputs)
+
+    class CachelessTrainer(RecordingTrainer):
+        def call_model(self, model, inputs):
+            return model(**inputs, use_cache=False)
+
+    class IteratingCallback(transformers.TrainerCallback):
+        def on_train_begin(self, *args, **options):
+            assert all("use_cache" not in batch for batch in Loader(Dataset("documents").pack(8), 2))
+
+    torch.manual_seed(0)
+    sizes = dict(hidden_size=16, intermediate_size=16, num_hidden_layers=1, num_attention_heads=2)
+    model = transformers.LlamaForCausalLM(transformers.LlamaConfig(vocab_size=8, initializer_range=0.5, **sizes))
+    documents = [torch.tensor([row["input_ids"]]) for row in Dataset("documents")]
+    alone = sum(model(input_ids=ids, labels=ids).loss.item() * (ids.numel() - 1) for ids in documents)
+    for kind, checkpointing in (RecordingTrainer, False), (CachelessTrainer, False), (RecordingTrainer, True):
+        loader, losses = Loader(Dataset("documents").pack(8), 1), []
+        arguments = training_arguments(learning_rate=0.0, gradient_checkpointing=checkpointing)
+        arguments.max_steps, arguments.prediction_loss_only = len(loader), True
+        trainer = kind(model, arguments, eval_dataset=[0], callbacks=[IteratingCallback()])
+        model.config.use_cache = True  # the default before transformers 5
+        for run in trainer.train, trainer.evaluate:
+            losses.clear()
+            with does_not_warn():
+                run()
+            assert sum(losses) == pytest.approx(alone, rel=1e-5), (kind, checkpointing, run)
+        assert all("use_cache" not in batch for batch in loader)  # outside the Trainer
 
 
 @scenario
@@ -278,12 +328,13 @@ def check(rank, world):
     distributed_checkpoint_verifies_sampler(rank)
     loader_uses_accelerate_device_mesh(rank)
     warns_about_ignored_trainer_options()
-    warns_if_model_mixes_packed_documents()
+    stops_if_model_mixes_packed_documents()
     lightning_tensor_parallel_ranks_get_all_rows()
 
 
 write("documents", [{"input_ids": list(range(1, n))} for n in (4, 5, 3, 6, 4, 3)])
 for world in 1, 2:
     fork_ranks(check, world)
+fork_ranks(lambda rank, world: packed_rows_have_the_loss_of_their_documents(), 1)
 fork_ranks(lambda rank, world: split_batches_is_allowed_on_one_rank(), 1)
 fork_ranks(lambda rank, world: fabric_tensor_parallel_ranks_get_all_rows(), 2)
