@@ -102,20 +102,20 @@ func (d *tokenizedTexts) transformConfig() pipeline.Config {
 	}
 }
 
-func TestBucketWarnsOfPaddedRows(t *testing.T) {
+func TestBucketRejectsPaddedRows(t *testing.T) {
 	const rows = 200
 	for name, c := range map[string]struct {
 		tokens func(row int) []int64
-		want   string // a part of the warning, or "" for none
+		want   string // a part of the error, or "" for none
 	}{
-		"right": {func(row int) []int64 { return padRight(textTokens(row), 128, 0) }, "128 tokens end with repeats of token 0"},
+		"right": {func(row int) []int64 { return padRight(textTokens(row), 128, 0) }, "128 tokens, and most end with repeats of token 0"},
 		"left": {func(row int) []int64 {
 			tokens := padRight(textTokens(row), 64, 50256)
 			slices.Reverse(tokens)
 			return tokens
-		}, "64 tokens begin with repeats of token 50256"},
+		}, "64 tokens, and most begin with repeats of token 50256"},
 		"one row per bucket": {func(row int) []int64 { return padRight(textTokens(row), 1024, 1) }, "token 1)"},
-		"equal texts":        {func(int) []int64 { return padRight(textTokens(1), 32, 1) }, "token 1)"},
+		"runs of one length": {func(int) []int64 { return padRight(textTokens(1), 32, 1) }, ""},
 		"plain":              {textTokens, ""},
 		"fixed suffix":       {func(row int) []int64 { return append(textTokens(row), 2, 2, 2, 2, 2) }, ""},
 		"one token":          {func(int) []int64 { return make([]int64, 32) }, ""},
@@ -126,14 +126,18 @@ func TestBucketWarnsOfPaddedRows(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			check := func(source string, d pipeline.Dataset, cfg pipeline.Config) {
-				var warnings []string
 				cfg.Workers = 1
-				cfg.Warn = func(message string) { warnings = append(warnings, message) }
-				if err := firstError(t, openDataset(t, d, cfg)); err != nil {
-					t.Fatal(err)
+				cfg.Warn = func(message string) { t.Errorf("%s: got the warning %q", source, message) }
+				p, err := d.Open(t.Context(), cfg)
+				if err == nil {
+					defer p.Close()
+					if c.want != "" && cfg.Transform == nil {
+						t.Errorf("%s: the padded rows opened", source)
+					}
+					err = firstError(t, p)
 				}
-				if len(warnings) != min(1, len(c.want)) || !strings.Contains(fmt.Sprint(warnings), c.want) {
-					t.Errorf("%s: got the warnings %q, want %q", source, warnings, c.want)
+				if (err == nil) != (c.want == "") || !strings.Contains(fmt.Sprint(err), c.want) {
+					t.Errorf("%s: got the error %v, want %q", source, err, c.want)
 				}
 			}
 			texts := &tokenizedTexts{rows: rows, tokens: c.tokens}

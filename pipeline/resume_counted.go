@@ -29,6 +29,9 @@ func (r resumer) resumeWithoutStreams(c sampler.Cursor) (*samplingPlan, sampler.
 	if err := runstate.CheckVersion(c.Order); err != nil {
 		return nil, c, err
 	}
+	if change := r.packingChange(c); change != "" {
+		return r.resumeRepacked(c, change)
+	}
 	// A cursor records the run state if its order depends on more than the options, as "streaming:auto" does.
 	currentOrder := r.initialPlan.sampler.Cursor(0, 0).Order
 	if runstate.HasJSONState(c.Order) || runstate.HasJSONState(currentOrder) {

@@ -16,9 +16,9 @@ type Config struct {
 	Size     int // the maximum number of tokens in a group
 	// Drop omits the documents that are longer than Size. By default, packing splits them.
 	Drop bool
-	// Split is optional. It is called for each document that is longer than Size and not dropped, and may return an
-	// error to forbid splitting it.
-	Split func(ctx context.Context, document, tokens int) error
+	// CheckLong is optional. It is called for each document that is longer than Size, and may return an error to forbid
+	// splitting or dropping it.
+	CheckLong func(ctx context.Context, document, tokens int) error
 
 	Name    string // the name of the dataset, for messages
 	Version string // a cache key that changes whenever the documents change
@@ -67,20 +67,22 @@ func (c Config) groupDocuments(ctx context.Context, w *window) (g grouping, toke
 	return g, tokens, nil
 }
 
-// handleLongDocuments applies the policy for documents longer than c.Size tokens. If c.Drop is set, it zeroes their
-// lengths and returns how many it dropped. Otherwise it calls the optional c.Split hook, which may reject a document.
+// handleLongDocuments applies the policy for documents longer than c.Size tokens. It calls the optional c.CheckLong hook,
+// which may reject a document. If c.Drop is set, it then zeroes their lengths and returns how many it dropped.
 // firstDoc is the dataset index that corresponds to lengths[0].
 func (c Config) handleLongDocuments(ctx context.Context, lengths []int, firstDoc int) (dropped int, err error) {
 	for i, n := range lengths {
-		switch {
-		case n <= c.Size: // the document fits
-		case c.Drop:
-			lengths[i] = 0
-			dropped++
-		case c.Split != nil:
-			if err := c.Split(ctx, firstDoc+i, n); err != nil {
+		if n <= c.Size {
+			continue
+		}
+		if c.CheckLong != nil {
+			if err := c.CheckLong(ctx, firstDoc+i, n); err != nil {
 				return 0, err
 			}
+		}
+		if c.Drop {
+			lengths[i] = 0
+			dropped++
 		}
 	}
 	return dropped, nil

@@ -1,6 +1,8 @@
 package runstate
 
 import (
+	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 )
@@ -146,4 +148,32 @@ func (s Source) NumDroppedDocuments() (documents int) {
 		}
 	}
 	return documents
+}
+
+// PackingChange describes the difference if current has the same documents as s, but packs them with another length,
+// strategy or limit on their length. Otherwise, it returns "".
+func (s State) PackingChange(current State) string {
+	savedSettings, savedOthers := s.splitPackingFacts()
+	settings, others := current.splitPackingFacts()
+	if slices.Equal(savedSettings, settings) || !slices.Equal(savedOthers, others) {
+		return ""
+	}
+	return fmt.Sprintf("the packing has changed from %q to %q", savedSettings, settings)
+}
+
+// splitPackingFacts returns the texts of the facts that state how the sources are packed, and of those that do not depend
+// on it. It omits the numbers of packed rows.
+func (s State) splitPackingFacts() (settings, others []string) {
+	for _, source := range s.Sources {
+		for _, f := range source.Facts {
+			switch f.kind {
+			case packedLength, tooLong:
+				settings = append(settings, f.text)
+			case packedRows, epochLength:
+			default:
+				others = append(others, f.text)
+			}
+		}
+	}
+	return settings, others
 }

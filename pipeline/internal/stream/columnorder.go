@@ -31,7 +31,7 @@ func (s *Stream) reorderInput(b *batch.Batch) (*batch.Batch, error) {
 		return b, nil
 	}
 	defer b.Release()
-	input, err := batch.From(b.Step, s.sortColumns(columnsOf(b))...)
+	input, err := batch.From(b.Step, s.sortColumns(ColumnsOf(b))...)
 	if err == nil {
 		input.Nulls, input.Kinds, input.Traits = b.Nulls, b.Kinds, b.Traits
 	}

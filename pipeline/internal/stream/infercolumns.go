@@ -51,7 +51,8 @@ func (s *Stream) inferColumnsFrom(output *transformOutput) error {
 		}
 	}
 	if s.columns != nil {
-		s.detectOptionalColumns(output) // adds the columns that only some documents have
+		s.detectOptionalColumns(output)                     // adds the columns that only some documents have
+		return s.reportDroppedColumns(output, s.isOptional) // later rows may show that an optional column can be packed
 	}
 	return nil
 }
@@ -94,7 +95,7 @@ func (s *Stream) inferPackedColumns(output *transformOutput) error {
 // choosePackedColumns sets the schema of a packed stream from a sample of the transform's output, whose schema is
 // columns. If output contains no tokens, it leaves s.columns nil so that the caller tries more rows.
 func (s *Stream) choosePackedColumns(output *transformOutput, columns []shards.Column) error {
-	names, err := s.packing.Choose(columns, output.columns)
+	names, inspected, err := s.packing.Choose(columns, output.columns, s.documentNamer(output))
 	if err != nil {
 		return err
 	}
@@ -119,6 +120,6 @@ func (s *Stream) choosePackedColumns(output *transformOutput, columns []shards.C
 		field, _ := s.keptTypes.Of(name)
 		packed = append(packed, shards.Column{Field: field, Kind: keep.Kind})
 	}
-	s.columns = packed
+	s.columns, s.inspectedColumns = packed, inspected
 	return nil
 }

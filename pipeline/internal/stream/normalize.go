@@ -76,9 +76,12 @@ func (s *Stream) normalizePackedColumns(output *transformOutput) error {
 		}
 		columns = append(columns, kept...)
 	}
-	s.reportDroppedColumns(output)
-	output.columns = columns
-	return nil
+	if err := s.reportDroppedColumns(output, func(string) bool { return false }); err != nil {
+		return err
+	}
+	spans, err := s.packing.FindSpans(output.columns, s.documentNamer(output))
+	output.columns, output.spans = columns, spans
+	return err
 }
 
 // canPackInto reports whether a per-token column described by src can be copied into the packed column dst, widening
@@ -107,20 +110,21 @@ func (s *Stream) columnMismatchError(output *transformOutput) error {
 		s.Name, first, now, s.files.Path(output.origins[0].file))
 }
 
-// reportDroppedColumns notifies the Packing.OnOmittedColumn callback of each array column in output that sequence
-// packing discards.
-func (s *Stream) reportDroppedColumns(output *transformOutput) {
-	for _, name := range output.omittedColumns { // the transform has already dropped these
-		s.packing.OnOmittedColumn(name)
-	}
+// reportDroppedColumns calls Packing.OnOmittedColumn for each array column in output that sequence packing discards,
+// except those for which skip returns true.
+func (s *Stream) reportDroppedColumns(output *transformOutput, skip func(column string) bool) error {
+	dropped := slices.Clone(output.omittedColumns) // the transform has already dropped these
 	for _, c := range output.columns {
 		isPacked := slices.ContainsFunc(s.columns, func(packed shards.Column) bool { return packed.Name == c.Name })
 		isText := c.Type == batch.Uint8 && c.Ragged() && len(c.Shape) == 1 // a list of bytes is probably text
-		if isPacked || isText {
-			continue
-		}
-		if hasArrays := len(c.Shape) > 0 && len(c.Data) > 0; hasArrays {
-			s.packing.OnOmittedColumn(c.Name)
+		if hasArrays := len(c.Shape) > 0 && len(c.Data) > 0; hasArrays && !isPacked && !isText {
+			dropped = append(dropped, c.Name)
 		}
 	}
+	for _, name := range slices.DeleteFunc(dropped, skip) {
+		if err := s.packing.OnOmittedColumn(name); err != nil {
+			return err
+		}
+	}
+	return nil
 }

@@ -5,6 +5,7 @@ import (
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/base/fault"
+	"github.com/shardfeed/shardfeed/pipeline/internal/document"
 	"github.com/shardfeed/shardfeed/pipeline/internal/groups"
 	"github.com/shardfeed/shardfeed/pipeline/internal/keep"
 	"github.com/shardfeed/shardfeed/shards"
@@ -24,12 +25,23 @@ type Packing struct {
 	Drop     bool     // whether to leave out documents that are longer than a row
 	// Fills maps each per-token column that a document may omit to its fill value. The caller does the filling.
 	Fills map[string]float64
-	// Choose examines a few transformed rows and returns the names of the columns to pack, token column first.
-	Choose func(columns []shards.Column, rows []batch.Column) ([]string, error)
-	// OnOmittedColumn is called for each array column that is not packed.
-	OnOmittedColumn func(column string)
-	// OnSplit is called for each batch in which a document is split across rows.
-	OnSplit func()
+	// Decode converts the columns of the files in place, if the stream has no transform.
+	Decode func(rows []batch.Column, name DocumentNamer) error
+	// Choose examines a few transformed rows and returns the names of the columns to pack, token column first. It also
+	// returns the other columns that FindSpans needs, which affect neither the order nor the hashes.
+	Choose func(columns []shards.Column, rows []batch.Column, name DocumentNamer) (packed, inspected []string, err error)
+	// FindSpans examines the result of one call of the transform. It returns the spans of each document, or nil if all
+	// are plain sequences.
+	FindSpans func(rows []batch.Column, name DocumentNamer) ([][]document.Span, error)
+	// OnOmittedColumn is called for each array column that is not packed, and may forbid omitting it.
+	OnOmittedColumn func(column string) error
+}
+
+// A DocumentNamer describes the document in a row, for an error message.
+type DocumentNamer = func(row int) string
+
+func (s *Stream) documentNamer(output *transformOutput) DocumentNamer {
+	return func(row int) string { return s.documentName(documentPiece{output: output, row: row}) }
 }
 
 // measureDocuments records the token count of each document in chunk and the total, dropping overlong documents if

@@ -58,7 +58,7 @@ func sampleHistograms(ctx context.Context, t *shards.Table, first, end int) clas
 	}
 	defer b.Release()
 	byColumn := classHistograms{}
-	for _, c := range columnsOf(b) {
+	for _, c := range ColumnsOf(b) {
 		if metadataColumnPattern().MatchString(c.Name) && !classColumnPattern().MatchString(c.Name) {
 			continue
 		}

@@ -12,6 +12,7 @@ import (
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/base/fault"
 	"github.com/shardfeed/shardfeed/internal/rows/partial"
+	"github.com/shardfeed/shardfeed/pipeline/internal/document"
 )
 
 // This file calls the user's transform and validates its output. The input rows come from a shuffle window. The
@@ -57,6 +58,7 @@ type transformOutput struct {
 	origins        []rowOrigin             // one for each input row
 	inputs         []int                   // see TransformBatch.SetInputs; nil if the transform has not called it
 	omittedColumns []string                // see TransformBatch.OmitColumn
+	spans          [][]document.Span       // the result of Packing.FindSpans
 
 	// lateColumnBytes is the size of the columns that the stream's first documents did not have. The size limits for
 	// packing exclude these bytes: see optional.go.
@@ -102,7 +104,11 @@ func (s *Stream) transform(ctx context.Context, w *shuffleWindow, rows []int) (*
 		}
 		if s.Transform == nil || len(input.origins) == 0 {
 			// The result takes over the input's memory, which is on the heap and needs no Release.
-			return &transformOutput{columns: columnsOf(input.Batch), nulls: input.Nulls, origins: input.origins}, nil
+			output := &transformOutput{columns: ColumnsOf(input.Batch), nulls: input.Nulls, origins: input.origins}
+			if s.packing != nil {
+				err = s.packing.Decode(output.columns, s.documentNamer(output))
+			}
+			return output, err
 		}
 		r, err := s.callWithRecover(ctx, input)
 		_, isBad := errors.AsType[*batch.SampleError](err)
@@ -141,8 +147,8 @@ func (s *Stream) skipRejectedRows(input *TransformBatch, transformErr error) (ma
 	return skipped, nil
 }
 
-// columnsOf returns views of all columns of a batch.
-func columnsOf(b *batch.Batch) []batch.Column {
+// ColumnsOf returns views of all columns of a batch.
+func ColumnsOf(b *batch.Batch) []batch.Column {
 	columns := make([]batch.Column, len(b.Layout.Fields()))
 	for i := range columns {
 		columns[i] = b.Layout.At(b.Slab, i)

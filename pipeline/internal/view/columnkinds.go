@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/pipeline/internal/document"
 	"github.com/shardfeed/shardfeed/shards"
 )
 
@@ -12,9 +13,9 @@ import (
 // These are the column names that Hugging Face transformers uses.
 const (
 	inputIDs      = "input_ids"
-	labels        = "labels"
-	positionIDs   = "position_ids"
-	attentionMask = "attention_mask"
+	labels        = document.Labels
+	positionIDs   = document.Positions
+	attentionMask = document.AttentionMask
 )
 
 // columnIndex returns the index of the named column, or -1.

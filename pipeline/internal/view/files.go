@@ -133,7 +133,8 @@ func (t *sourceTable) openLists(columns ...string) (Table, error) {
 	}
 	opts := t.optionsForColumns(columns)
 	// A row may lack the columns in t.fillValues, because packing substitutes their fill values.
-	opts.Optional = slices.Concat(opts.Optional, slices.Sorted(maps.Keys(t.fillValues)))
+	// It may also lack those that packing only inspects.
+	opts.Optional = slices.Concat(opts.Optional, slices.Sorted(maps.Keys(t.fillValues)), t.inspectedColumns())
 	if slices.ContainsFunc(columns, t.keepsColumn) {
 		// In a column of Packing.Keep, a null marks a document without values. Filling it with 0 would hide that.
 		opts.Nulls = true

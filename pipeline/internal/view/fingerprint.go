@@ -39,6 +39,9 @@ func (s *Set) Fingerprint() fingerprint.Dataset {
 func (s *Set) Corrections() (all []string) {
 	for _, t := range s.tables() {
 		all = append(all, t.corrections()...)
+		if t.hasCorrectedSpans {
+			all = append(all, "packing now leaves out padding, and separates the sequences within a stored row")
+		}
 		if t.hasReorderedMatrix {
 			all = append(all, "the columns of a matrix now have the order of the first source")
 		}

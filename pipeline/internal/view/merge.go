@@ -25,12 +25,6 @@ func (r *Reader) merge(step batch.Step, g *rowGatherer) (*batch.Batch, error) {
 			return nil, err
 		}
 	}
-	if r.addsMask {
-		tokensByTable := inputs[len(inputs)-1] // the mask is generated from the tokens
-		for i, t := range r.tables {
-			t.prepadded.inspect(tokensByTable[i], t.name, t.opts.Warn)
-		}
-	}
 	b, err := r.newMergedBatch(step, inputs, g.refs)
 	if err != nil {
 		return nil, err

@@ -2,7 +2,6 @@ package view
 
 import (
 	"cmp"
-	"context"
 	"fmt"
 
 	"github.com/shardfeed/shardfeed/internal/base/fault"
@@ -119,6 +118,9 @@ func (s *Set) splitDocumentsAt(t *sourceTable, length int) *Set {
 func (s *Set) packDocuments(p Packing, strategy groups.Strategy) (*Set, error) {
 	// The plan requires the same documents in every epoch. If s is weighted, freeze one epoch's samples.
 	documents := s.Freeze()
+	if err := documents.inspectFirstRows(); err != nil {
+		return nil, err
+	}
 	packed, err := documents.planGroups(documents.packingConfig(p, strategy))
 	if err != nil {
 		return nil, err
@@ -159,17 +161,13 @@ func (s *Set) packingConfig(p Packing, strategy groups.Strategy) groups.Config {
 		cfg.Version += " dropping"
 	case len(p.Keep) > 0:
 		cfg.Version += " keeping " + formatKeptColumns(p)
-		// A document with values in a column of Packing.Keep cannot be split. The plan calls cfg.Split before each
-		// split.
-		cfg.Split = func(ctx context.Context, document, tokens int) error {
-			leaf, row := s.resolveSample(document)
-			return leaf.table.checkSplittable(ctx, row, tokens, p.Length)
-		}
-		// cfg.Stored provides document lengths that were saved with the dataset, which let the plan postpone reading
-		// the documents. For local files, read them all now instead, so that a forbidden split fails before training.
+		// A document with kept values cannot be split. cfg.Stored provides document lengths that were saved with the
+		// dataset, which let the plan postpone reading the documents. For local files, read them all now instead, so
+		// that a forbidden split fails before training.
 		if !s.hasRemoteFiles() {
 			cfg.Stored = nil
 		}
 	}
+	s.inspectLongDocuments(&cfg)
 	return cfg
 }

@@ -3,25 +3,26 @@ package view
 import (
 	"slices"
 
+	"github.com/shardfeed/shardfeed/pipeline/internal/document"
+	"github.com/shardfeed/shardfeed/pipeline/internal/groups"
 	"github.com/shardfeed/shardfeed/shards"
 )
 
 // This file chooses the columns that packing reads from a table. These are the tokens, the loss mask, any other lists
-// with one value per token, and the "kept" columns that Packing.Keep names. All other columns are left out.
+// with one value per token, the "kept" columns that Packing.Keep names, and the columns that it only inspects
+// (pack_inspect.go). All other columns are left out (pack_omitted.go).
 
 // packingState holds a table's settings and state for sequence packing.
 type packingState struct {
-	keepColumns   []string             // Packing.Keep; the table may not have all of these columns
-	lossMask      string               // Packing.LossMask
-	storedColumns []shards.Column      // all columns of the table, before packing reopens it with fewer
-	fillValues    map[string]float64   // defaults for columns that documents may omit (pack_optional_columns.go)
-	masks         []maskColumn         // Packing.LossMask or, without one, the columns that look like loss masks
-	padding       *paddedDocumentCheck // detects documents that are already padded; may be nil
+	keepColumns     []string           // Packing.Keep; the table may not have all of these columns
+	lossMask        string             // Packing.LossMask
+	storedColumns   []shards.Column    // all columns of the table, before packing reopens it with fewer
+	fillValues      map[string]float64 // defaults for columns that documents may omit (pack_optional_columns.go)
+	irregularArrays []string           // the stored columns whose arrays differ beyond the first dimension
+	jsonMasks       []string           // the masks that are stored as JSON text: see pack_json_masks.go
 
-	// These fields are for the warnings in pack_warnings.go.
-	omittedArrays     []string // the array columns that packing omits
-	omittedImages     []string // the image columns that packing omits
-	reportedOmissions []string // the omitted columns that have already been reported
+	rules             document.Rules // for inspecting the documents: see pack_inspect.go
+	hasCorrectedSpans bool           // whether the markers of the first documents change what a model learns from them
 }
 
 // setPacking stores the packing options and the table's full schema. It must be called before the table is reopened
@@ -31,6 +32,14 @@ func (t *sourceTable) setPacking(p Packing) {
 	t.lossMask = p.LossMask
 	t.storedColumns = t.Table.Columns()
 	t.fillValues = optionalFillValues(t.opts.Fill, p.Keep)
+	t.irregularArrays = slices.DeleteFunc(columnNames(t.storedColumns), func(name string) bool { return !t.hasIrregularArrays(name) })
+	t.jsonMasks = t.findJSONMasks()
+	t.rules = document.Rules{
+		LossMask:     p.LossMask,
+		RowLength:    p.Length,
+		DropsLong:    p.TooLong == dropTooLong,
+		Concatenates: groups.Strategy(p.Strategy) == groups.Concat,
+	}
 }
 
 // openPackedColumns reopens the table with only the columns needed for sequence packing. If tokenColumn is empty, the
@@ -44,12 +53,6 @@ func (t *sourceTable) openPackedColumns(tokenColumn string) error {
 	if err != nil {
 		return err
 	}
-	// Packing normally replaces stored positions with generated ones. Record the omission for a later warning.
-	usesStoredPositions := slices.Contains(kept, positionIDs) || t.tokenColumn == positionIDs
-	if hasColumn(t.Columns(), positionIDs) && !usesStoredPositions {
-		t.omittedArrays = append(t.omittedArrays, positionIDs)
-	}
-	t.padding = newPaddedDocumentCheck(t)
 	var perToken []string
 	if len(candidates) > 0 { // open the candidates too, to test them
 		if err := t.reopenAllowingNulls(slices.Concat(required, candidates, kept)); err != nil {
@@ -59,17 +62,22 @@ func (t *sourceTable) openPackedColumns(tokenColumn string) error {
 			return err
 		}
 	}
-	return t.reopenWithColumns(slices.Concat(required, perToken, kept))
+	t.rules.OtherMasks = slices.DeleteFunc(t.rules.OtherMasks, func(name string) bool {
+		return !slices.Contains(perToken, name) && !slices.Contains(t.jsonMasks, name)
+	})
+	return t.reopenWithColumns(slices.Concat(required, perToken, kept, t.inspectedColumns()))
 }
 
 // classifyColumns chooses the columns to read for sequence packing and sets t.tokenColumn. required holds the token
 // column followed by the loss mask, if any. candidates holds the other list columns, which can be packed if they have
 // one value per token. Columns listed in Packing.Keep are ignored.
 func (t *sourceTable) classifyColumns(tokenColumn string, columns []shards.Column) (required, candidates []string, err error) {
-	columns = slices.DeleteFunc(slices.Clone(columns), func(c shards.Column) bool { return t.keepsColumn(c.Name) })
+	all := t.describeJSONMasks(columns)
+	columns = slices.DeleteFunc(slices.Clone(all), func(c shards.Column) bool { return t.keepsColumn(c.Name) })
 	if err := t.chooseTokenColumn(tokenColumn, columns, isIntegerList); err != nil {
 		return nil, nil, err
 	}
+	t.initDocumentRules(all)
 	required = []string{t.tokenColumn}
 	// An optional mask (one with a fill value) may exist only in other sources. packer.initPackedColumns checks it
 	// later.
@@ -81,19 +89,14 @@ func (t *sourceTable) classifyColumns(tokenColumn string, columns []shards.Colum
 		required = append(required, t.lossMask)
 	}
 	// These columns are either required already, or replaced by packing.
-	specialColumns := []string{t.tokenColumn, t.lossMask, inputIDs, attentionMask, positionIDs}
+	specialColumns := append(t.inspectedColumns(), t.tokenColumn, t.lossMask, inputIDs, attentionMask, positionIDs)
 	for _, c := range columns {
 		_, isMatrix := t.opts.Matrices[c.Name] // several stored columns stacked into one, so not per-token data
 		if isMatrix || slices.Contains(specialColumns, c.Name) {
 			continue
 		}
-		switch {
-		case isList(asUint8Lists(c)): // includes binary columns, because shards store lists of uint8 or bool as bytes
+		if isList(asUint8Lists(c)) { // includes binary columns, because shards store lists of uint8 or bool as bytes
 			candidates = append(candidates, c.Name)
-		case c.Kind == "image":
-			t.omittedImages = append(t.omittedImages, c.Name)
-		case c.Kind == "json":
-			t.warnJSONOmitted(c.Name)
 		}
 	}
 	return required, candidates, nil
@@ -108,8 +111,7 @@ func (t *sourceTable) reopenAllowingNulls(columns []string) error {
 	return t.reopenWithColumns(columns)
 }
 
-// filterPerToken returns the candidate columns that have one value per token. It records rejected list columns so that
-// the user can be warned that they are omitted.
+// filterPerToken returns the candidate columns that have one value per token.
 func (t *sourceTable) filterPerToken(candidates []string) (perToken []string, err error) {
 	for _, name := range candidates {
 		ok, err := t.hasValuePerToken(name)
@@ -118,12 +120,7 @@ func (t *sourceTable) filterPerToken(candidates []string) (perToken []string, er
 		}
 		if ok {
 			perToken = append(perToken, name)
-			continue
 		}
-		if t.isListColumn(name) { // only lists count as left out; the other candidates are ordinary binary data
-			t.omittedArrays = append(t.omittedArrays, name)
-		}
-		t.warnLengthMismatch(name)
 	}
 	return perToken, nil
 }

@@ -1,7 +1,6 @@
 package view
 
 import (
-	"context"
 	"net/url"
 	"slices"
 	"strings"
@@ -77,18 +76,16 @@ func (t *sourceTable) storedKeptColumns() (names []string, err error) {
 	return names, nil
 }
 
-// checkSplittable checks that the document at row, which is longer than packedLength, can be split across packed rows.
-// It returns an error if the document has data that cannot be split, such as images listed in Packing.Keep.
-func (t *sourceTable) checkSplittable(ctx context.Context, row, numTokens, packedLength int) error {
-	b, err := t.Read(ctx, batch.Step{Samples: []int{row}})
-	if err != nil {
-		return err
+// checkKeptValuesFit returns an error if the only document of b, which is in the given row of the table and is longer
+// than a packed row, would be split although it has values in a column of Packing.Keep, such as images.
+func (t *sourceTable) checkKeptValuesFit(b *batch.Batch, row, numTokens int) error {
+	if t.rules.DropsLong {
+		return nil
 	}
-	defer b.Release()
 	for _, name := range t.keepColumns {
 		if _, n := t.keptItems(b, name, 0); n > 0 {
 			return fault.Optionf("pipeline: row %d of %s has %d tokens, which exceeds the packed length of %d: "+keep.TooLongAdvice,
-				row, t.name, numTokens, packedLength)
+				row, t.name, numTokens, t.rules.RowLength)
 		}
 	}
 	return nil

@@ -1,8 +1,6 @@
 package view
 
 import (
-	"fmt"
-
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/pipeline/internal/groups"
 	"github.com/shardfeed/shardfeed/pipeline/internal/keep"
@@ -27,10 +25,17 @@ func (s *Set) packStream(p Packing, strategy groups.Strategy) (*Set, error) {
 		Keep:            p.Keep,
 		Fills:           t.fillValues,
 		Drop:            p.TooLong == dropTooLong,
-		OnOmittedColumn: t.warnColumnOmitted,
-		OnSplit:         t.warnDocumentSplit,
-		Choose: func(columns []shards.Column, data []batch.Column) ([]string, error) {
-			return t.chooseStreamColumns(p.Column, columns, data)
+		Decode:          t.decodeJSONMasks,
+		FindSpans:       t.findSpans,
+		OnOmittedColumn: t.reportOmittedColumn,
+		Choose: func(columns []shards.Column, data []batch.Column, name stream.DocumentNamer) (packed, inspected []string, err error) {
+			if packed, err = t.chooseStreamColumns(p.Column, columns, data); err != nil {
+				return nil, nil, err
+			}
+			if err := t.reportOmittedColumns(columns, packed); err != nil {
+				return nil, nil, err
+			}
+			return packed, t.inspectedColumns(), t.inspectFirstDocuments(data, name)
 		},
 	})
 	// Record the packing for checkpoints, so that resuming detects a change.
@@ -62,16 +67,7 @@ func (t *sourceTable) chooseStreamColumns(tokenColumn string, columns []shards.C
 			// Rows may omit this column because it has a fill value. The stream finds and adds such columns itself.
 		case votes >= 0: // at least as many rows match as differ
 			packed = append(packed, name)
-		default:
-			t.warnLengthMismatch(name)
 		}
-	}
-	// Zeros in attention_mask show that the documents were padded. That is harmless only if it is also the loss mask.
-	mask := columnIndex(columns, attentionMask)
-	hasUnusedMask := mask >= 0 && isList(columns[mask]) && t.lossMask != attentionMask
-	if hasUnusedMask && hasZero(data[mask]) {
-		t.opts.Warn(fmt.Sprintf("%s: the rows are padded (attention_mask contains zeros), "+
-			"and packing treats the padding as tokens; %s", t.name, paddingAdvice))
 	}
 	return packed, nil
 }

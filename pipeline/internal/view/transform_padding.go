@@ -8,6 +8,7 @@ import (
 	"github.com/shardfeed/shardfeed/internal/base/fault"
 	"github.com/shardfeed/shardfeed/internal/rows/padding"
 	"github.com/shardfeed/shardfeed/internal/value"
+	"github.com/shardfeed/shardfeed/pipeline/internal/stream"
 	"github.com/shardfeed/shardfeed/shards"
 )
 
@@ -19,8 +20,6 @@ type TransformPadder struct {
 	multiple  int                // Options.PadMultiple
 	fixed     map[string]int     // the length of each stored list column that contains vectors
 	bucketed  bool               // if so, all lists are padded, and input_ids gets an attention mask
-	warn      func(string)
-	prepadded paddingDetector
 }
 
 // NewTransformPadder returns a TransformPadder, or nil if the tables have all columns of Options.Pad.
@@ -50,7 +49,6 @@ func (r *Reader) NewTransformPadder() (*TransformPadder, error) {
 		multiple:  opts.PadMultiple,
 		fixed:     r.FixedLists,
 		bucketed:  r.set.isBucketed,
-		warn:      opts.Warn,
 	}, nil
 }
 
@@ -71,6 +69,9 @@ func (p *TransformPadder) Pad(b *batch.Batch) (*batch.Batch, error) {
 		columns = append(columns, column)
 	}
 	if p.needsMask(described) {
+		if err := checkUnpadded("Config.Transform", inputIDs, stream.ColumnsOf(b)); err != nil {
+			return nil, err
+		}
 		columns = append(columns, p.attentionMask(b.Column(inputIDs)))
 	}
 	out, err := batch.From(b.Step, columns...)
@@ -195,7 +196,6 @@ func (p *TransformPadder) needsMask(columns []shards.Column) bool {
 // yet.
 func (p *TransformPadder) attentionMask(tokens batch.Column) batch.Column {
 	lists := newListColumn(p.truncate(tokens))
-	p.prepadded.inspect(lists, "Config.Transform", p.warn)
 	ones := make([][]int64, lists.Rows)
 	for row := range ones {
 		_, length := lists.row(row)

@@ -8,7 +8,7 @@ that drop_bad removed from it.
 Without user code, Go builds the batch. Otherwise collate.py collates the rows in Python. Samples of a map-style Dataset
 are collated as by PyTorch's default_collate. Rows from files are collated by column, with padding. Python numbers have
 no dtype, so stored.py defines lists and numbers that carry one. An int16 list that a transform returns unchanged is
-therefore still int16 in the batch. prepadded.py warns if the rows of a bucket are already padded.
+therefore still int16 in the batch. prepadded.py raises if the rows of a bucket are already padded.
 
 device.py moves batches to pinned memory or to a device. For a GPU, a background thread copies the next batch while the
 training loop uses the current one (ahead.py). The thread finds the tensors in nested containers (containers.py), copies

@@ -20,7 +20,7 @@ import numpy
 from .._base.devices import default_device_type, is_forked_from_cuda
 from .._options.images import bfloat16
 from .batch import Batch
-from .prepadded import warn_if_padded
+from .prepadded import check_unpadded
 from .stored import StoredList, stored_type
 
 if TYPE_CHECKING:
@@ -271,7 +271,7 @@ def bucket(join: Columns, column: str, rows: Sequence[Any], stack: Stack) -> Bat
     vectors = find_vectors(rows, {column, *join.pad}) if join.pad_multiple else set()
     measured, column = column, _attention_mask_source(column, rows)
     token_counts = len(rows[0][column]), len(rows[0][measured])
-    warn_if_padded(column, [row[column] for row in rows if "attention_mask" not in row])
+    check_unpadded(column, [row for row in rows if "attention_mask" not in row])
     rows = [{**row, "attention_mask": row.get("attention_mask", [1] * len(row[column]))} for row in rows]
     default_pad = {}
     for name, value in rows[0].items():

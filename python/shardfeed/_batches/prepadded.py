@@ -1,64 +1,83 @@
-"""Detect rows that the tokenizer has already padded, for which a generated attention mask is wrong.
+"""Detect rows that the tokenizer has already padded, for which a generated attention mask would be wrong.
 
-Go checks the batches that it builds, in bucket_padding_check.go. It never sees the results of a Python transform, so
-this module applies its limits to each batch that Python collates.
+Go checks stored rows, in pipeline/internal/document/padding.go. It never sees the results of a Python transform, so
+this module applies the same rule to each batch that Python collates.
 """
 
 from __future__ import annotations
 
-from collections import defaultdict
-from collections.abc import Sequence
+from collections import Counter
+from collections.abc import Mapping, Sequence
 from typing import Any
 
 import numpy
 
-from .._base.warning import warn
+from .._base.hints import Array
 
-_MIN_RUN_LENGTH = 4  # Shorter runs of one token are ignored.
-_MIN_RUN_TOKENS = 16  # The minimum total length of the matching runs.
-_MAX_ROWS_PER_RUN = 8  # At least one in this many rows must have a matching run.
-_MAX_ROWS = 32  # Only this many rows of a batch are inspected.
-
-
-def warn_if_padded(column: str, rows: Sequence[Any]) -> None:
-    """Warn if many rows of one length begin or end with a run of the same token. Each row is a list or an array."""
-    rows = rows[:_MAX_ROWS]
-    for edge, step in ("end", -1), ("begin", 1):
-        runs = defaultdict(list)  # The lengths of the runs, by token and row length.
-        for row in rows:
-            if run := _run_at_edge(row, step):
-                token, length = run
-                runs[token, len(row)].append(length)
-        for (token, _), lengths in runs.items():
-            is_fixed_affix = len(set(lengths)) == 1
-            is_frequent = sum(lengths) >= _MIN_RUN_TOKENS and len(lengths) * _MAX_ROWS_PER_RUN >= len(rows)
-            if is_frequent and not is_fixed_affix:
-                # The text is the same for each batch, so that Python shows it only once in each process.
-                warn(
-                    f"Column {column!r} appears to be padded already (rows of equal length {edge} with repeats of "
-                    f"token {token}), but the generated attention_mask marks that padding as real tokens. Tokenize "
-                    "without padding, or include the tokenizer's attention_mask column."
-                )
-                return
+_MIN_RUN_LENGTH = 2  # A single token, such as the end-of-text token, is no run.
+_MIN_RUN_TOKENS = 16  # The minimum total length of the runs.
+_MAX_ROWS = 64  # Only this many rows of a batch are inspected.
+_IGNORED_LABEL = -100
 
 
-def _run_at_edge(row: Any, step: int) -> tuple[int, int] | None:
-    """Return the token and the length of the run at the start (step 1) or the end (step -1) of a row.
+def check_unpadded(column: str, rows: Sequence[Mapping[str, Any]]) -> None:
+    """Raise ValueError if the tokens in `column` are evidently padded.
 
-    Return None if the row is not a list of integers, or if the run is too short or is the whole row.
+    They are if the rows have one length, and most begin or end with runs of one token, of various lengths, which is
+    rare elsewhere. Padding at the end is accepted if its labels are -100.
     """
-    is_flat = isinstance(row, (list, tuple)) or getattr(row, "ndim", None) == 1
-    if not is_flat or len(row) <= _MIN_RUN_LENGTH:
-        return None
-    edge = _as_list(row[:_MIN_RUN_LENGTH] if step > 0 else row[-_MIN_RUN_LENGTH:])
-    token = edge[0]
-    if not isinstance(token, (int, numpy.integer)) or edge.count(token) < _MIN_RUN_LENGTH:
-        return None
-    for length, other in enumerate(_as_list(row)[::step]):
-        if other != token:
-            return int(token), length
-    return None
+    rows = rows[:_MAX_ROWS]
+    if len({len(row[column]) for row in rows}) != 1:
+        return
+    tokens = _stack([row[column] for row in rows])
+    if tokens is None:
+        return
+    for edge, edge_first in ("end", tokens[:, ::-1]), ("begin", tokens):
+        token = _find_padding_token(edge_first)
+        if token is None or edge == "end" and _labels_ignore(rows, _run_lengths(edge_first, token)):
+            continue
+        raise ValueError(
+            f"Column {column!r} is padded (its rows have {tokens.shape[1]} tokens, and most {edge} with repeats of "
+            f"token {token}), but no attention_mask marks the padding, so it would count as text. Tokenize without "
+            "padding, or return the tokenizer's attention_mask. If these tokens are text, return an attention_mask of "
+            "ones."
+        )
 
 
-def _as_list(values: Any) -> list[Any]:
-    return list(values.tolist() if hasattr(values, "tolist") else values)
+def _stack(rows: Sequence[Any]) -> Array | None:
+    """Return rows of equal length as a matrix, or None unless they are nonempty lists, arrays or tensors of integers."""
+    try:
+        matrix = numpy.array([row.numpy(force=True) if hasattr(row, "numpy") else row for row in rows])
+    except (ValueError, TypeError):
+        return None
+    return matrix if matrix.ndim == 2 and matrix.size and matrix.dtype.kind in "iu" else None
+
+
+def _find_padding_token(tokens: Array) -> int | None:
+    """Return the token that evidently pads the beginning of the rows of `tokens`, or None."""
+    runs = _run_lengths(tokens, tokens[:, :1])
+    has_run = (runs >= _MIN_RUN_LENGTH) & (runs < tokens.shape[1])
+    if 2 * has_run.sum() <= len(tokens):
+        return None
+    [(token, rows_with_run)] = Counter(tokens[has_run, 0].tolist()).most_common(1)
+    runs = _run_lengths(tokens, token)
+    at_edges = numpy.minimum(runs + _run_lengths(tokens[:, ::-1], token), tokens.shape[1])
+    elsewhere = (tokens == token).sum() - at_edges.sum()
+    runs = runs[runs >= _MIN_RUN_LENGTH]
+    is_frequent = 2 * rows_with_run > len(tokens) and runs.sum() >= max(_MIN_RUN_TOKENS, elsewhere)
+    return int(token) if is_frequent and runs.min() < runs.max() else None
+
+
+def _run_lengths(tokens: Array, token: Array | int) -> Array:
+    """Return the number of times that `token` is repeated at the beginning of each row."""
+    lengths: Array = numpy.logical_and.accumulate(tokens == token, axis=1).sum(axis=1)
+    return lengths
+
+
+def _labels_ignore(rows: Sequence[Mapping[str, Any]], runs: Array) -> bool:
+    """Report whether the labels of the last runs[i] tokens of each row i are -100.
+
+    The first token of a run may have a label, since the padding token is often also the end-of-text token.
+    """
+    labels = _stack([row.get("labels") for row in rows])
+    return labels is not None and bool((_run_lengths(labels[:, ::-1], _IGNORED_LABEL) >= runs - 1).all())

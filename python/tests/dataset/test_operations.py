@@ -255,7 +255,7 @@ def test_concat_promotes_integers_of_different_widths(tmp_path):
             concat([Dataset(both, columns=["id"]), tmp_path / name])
 
 
-def test_pack_keeps_mask_columns_or_warns_if_dropped(tmp_path):
+def test_pack_keeps_mask_columns_or_raises(tmp_path):
     rows = [{"input_ids": [5, 6], "completion_mask": [False, True]}, {"input_ids": [7], "completion_mask": [True]}]
     shardfeed.write(tmp_path / "written", rows, num_workers=0)
     pq.write_table(pa.Table.from_pylist(rows), tmp_path / "rows.parquet")
@@ -268,9 +268,10 @@ def test_pack_keeps_mask_columns_or_warns_if_dropped(tmp_path):
             == [[0, 1, 1, 0]] * len(packed)
         )
     (tmp_path / "rows.jsonl").write_text("\n".join(json.dumps({**row, "labels": [1, 2, 3]}) for row in rows))
-    for lost in "completion_mask", "labels":
-        with pytest.warns(UserWarning, match=f'column "{lost}" is omitted'):
-            Dataset(tmp_path / "rows.jsonl", columns=["input_ids", lost]).pack(4)
+    with pytest.raises(ValueError, match='cannot pack column "labels"'):
+        Dataset(tmp_path / "rows.jsonl").pack(4)
+    from_json = Dataset(tmp_path / "rows.jsonl", columns=list(rows[0])).pack(4, loss_mask="completion_mask")
+    assert from_json[0]["completion_mask"].tolist() == [0, 1, 1, 0]
 
 
 def test_pack_preserves_document_boundaries_in_token_files(tmp_path):
@@ -318,7 +319,7 @@ def test_dataset_operations_reject_invalid_arguments(data):
         (lambda: web.weighted([1] * 99 + [np.nan]), "web.parquet.*99.*NaN"),
         (lambda: mix([web, code], [1, -2]), "source 1.*code.jsonl.*-2"),
         (lambda: mix([web, code], [1]), "2 sources and 1 weights"),
-        (lambda: mix([web.pack(8), code], [1, 1]), "code.jsonl.*rows.*packed rows of 8"),
+        (lambda: mix([web.pack(64), code], [1, 1]), "code.jsonl.*rows.*packed rows of 64"),
         (lambda: concat([web, Dataset(code, columns=["id"])]), 'source 1.*code.jsonl.*no column "kind"'),
         (lambda: web.pack(8, "kind"), 'web.parquet has no token list column named "kind"'),
         (lambda: web.bucket(8), r"web.parquet: row 0 has \d+ tokens.*max_length"),

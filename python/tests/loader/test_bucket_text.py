@@ -36,7 +36,6 @@ def tokenize(row: dict[str, Any]) -> dict[str, Any]:
 
 
 @pytest.mark.filterwarnings("ignore:.*(skipping|dropping)")
-@pytest.mark.filterwarnings("error:.*padded already")
 @pytest.mark.parametrize("world_size, workers", [(1, 1), (3, 0)])
 def test_each_row_is_tokenized_or_dropped_once(tmp_path: Path, world_size: int, workers: int) -> None:
     data = dataset(tmp_path, [{"text": str(row)} for row in range(ROWS)]).bucket(64, LENGTHS)
@@ -76,8 +75,8 @@ def as_tensor(row: dict[str, Any]) -> dict[str, Any]:
 
 @pytest.mark.parametrize("transform", [None, dict, as_tensor])
 @pytest.mark.parametrize("edge, step", [("end", 1), ("begin", -1)])
-def test_warns_of_padded_rows(tmp_path: Path, transform: Any, edge: str, step: int) -> None:
+def test_rejects_padded_rows(tmp_path: Path, transform: Any, edge: str, step: int) -> None:
     rows = [{"input_ids": (tokens_of(row) + [7] * 32)[:32][::step]} for row in range(ROWS)]
     options: dict[str, Any] = {"transform": transform, "num_workers": 0} if transform else {}
-    with pytest.warns(UserWarning, match=f"padded already .* {edge} with repeats of token 7"):
+    with pytest.raises(ValueError, match=f"is padded .* {edge} with repeats of token 7"):
         list(Loader(dataset(tmp_path, rows).bucket(256), 1, **options))

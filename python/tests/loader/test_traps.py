@@ -35,19 +35,21 @@ def tokens_in_loss(batches):
 
 
 @pytest.mark.parametrize("name", ["completion_mask", "assistant_masks", "loss_mask"])
-def test_unused_mask_column_warns(tmp_path, name):
+def test_unused_mask_column_raises(tmp_path, name):
     data = make_parquet_dataset(tmp_path / "a.parquet", input_ids=DOCUMENTS, **{name: PROMPT})
-    with warns_once(f'set loss_mask to "{name}"'):
-        assert 2 in tokens_in_loss(read_two_epochs(mix([data, data], [1, 1]).pack(32)))
+    with pytest.raises(ValueError, match=f'set loss_mask to "{name}"'):
+        mix([data, data], [1, 1]).pack(32)
+    assert {2, 4} & tokens_in_loss(read_two_epochs(data.pack(32, loss_mask=name))) == {4}
+    assert 2 in tokens_in_loss(read_two_epochs(Dataset(data, columns=["input_ids"]).pack(32)))
 
 
 @pytest.mark.parametrize("kind", [pa.int8(), pa.bool_(), pa.uint8(), pa.float32()])
-@pytest.mark.parametrize("length, strategy", [(32, "best_fit"), (7, "best_fit"), (7, "concat")])
+@pytest.mark.parametrize("length, strategy", [(32, "best_fit"), (7, "concat")])
 def test_masked_tokens_are_excluded_from_labels(tmp_path, kind, length, strategy):
     data = make_parquet_dataset(
         tmp_path / "a.parquet", input_ids=DOCUMENTS, answer=pa.array(PROMPT).cast(pa.list_(kind))
     )
-    with warns_once("split a document") if length == 7 else does_not_warn():
+    with does_not_warn():
         plain = read_two_epochs(data.pack(length, strategy=strategy))
         masked = data.pack(length, strategy=strategy, loss_mask="answer")
         for options in {}, {"transform": dict, "num_workers": 0}:
@@ -124,7 +126,7 @@ def test_packing_already_padded_rows_warns(tmp_path, left, stored):
         write(tmp_path / "shards", data)
         data = Dataset(tmp_path / "shards")
     with warns_once("are padded", "without padding"):
-        assert 0 in tokens_in_loss(read_two_epochs(data.pack(32)))
+        assert 0 not in tokens_in_loss(read_two_epochs(data.pack(32)))
     with does_not_warn():
         read_two_epochs(Dataset(tmp_path / "a.parquet").select(range(38)).pack(32))
         batches = read_two_epochs(data.pack(32, loss_mask="attention_mask"))

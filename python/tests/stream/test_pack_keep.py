@@ -21,7 +21,7 @@ KEEP = ["pixel_values", "image_grid_thw"]
 LENGTH = 32
 
 pytestmark = pytest.mark.filterwarnings(
-    "error:.*(omitted from packed batches|dropping .*documents|packing (replaces|split))"
+    "error:.*(omitted from packed batches|dropping .*documents|packing replaces)"
 )
 
 
@@ -191,10 +191,13 @@ def test_null_inside_kept_list_raises(tmp_path, kind):
 
 
 @pytest.mark.parametrize("kind", [Dataset, Stream])
-def test_image_column_warns_if_omitted_and_raises_if_kept(tmp_path, kind):
+def test_image_column_can_be_neither_omitted_nor_kept(tmp_path, kind):
     image = pytest.importorskip("PIL.Image").new("RGB", (2, 2))
     data = write_dataset(tmp_path, lambda number: {**make_text_document(number), "image": image}, range(1, 9), kind)
-    assert len(collect_warnings(lambda: data.pack(LENGTH), 'image column "image"', steps=1)) == 1
+    with pytest.raises(ValueError, match='would omit the images in column "image".*exclude the column with columns'):
+        read_batches(data.pack(LENGTH))
+    [batch] = read_batches(kind(tmp_path / "stored-1", columns=["input_ids"]).pack(LENGTH), steps=1)
+    assert document_ids_in(batch)
     with pytest.raises(ValueError, match="keep supports only numbers and arrays"):
         read_batches(data.pack(LENGTH, keep=["image"]))
 
@@ -292,11 +295,11 @@ def test_a_document_with_images_is_never_split(tmp_path, source):
 @each_source
 @pytest.mark.parametrize("keep", [KEEP, []])
 def test_long_documents_are_dropped(tmp_path, source, keep):
-    with pytest.warns(UserWarning, match="dropping .*documents|omitted from packed batches") as caught:
-        read = read_batches(
-            source(tmp_path, make_long_or_short_document).pack(LENGTH, keep=keep, loss_mask="answer", too_long="drop"),
-            8,
-        )
+    def make(number):
+        return {name: value for name, value in make_long_or_short_document(number).items() if keep or name not in KEEP}
+
+    with pytest.warns(UserWarning, match="dropping .*documents") as caught:
+        read = read_batches(source(tmp_path, make).pack(LENGTH, keep=keep, loss_mask="answer", too_long="drop"), 8)
     [dropped] = [str(each.message) for each in caught if "exceed the packed length" in str(each.message)]
     assert source is not write_dataset or "6 of 60 documents" in dropped
     assert {number for batch in read for number in document_ids_in(batch)} == {
@@ -309,25 +312,21 @@ def test_long_documents_are_dropped(tmp_path, source, keep):
 @each_source
 def test_pack_warns_once_about_each_lossy_change(tmp_path, source):
     def make(number):
-        row = make_long_or_short_document(number)
+        row = make_document(number)
         return {**row, "position_ids": np.ones(len(row["input_ids"]), "int64"), "name": "text", "score": 0.5}
 
-    messages = collect_warnings(lambda: source(tmp_path, make).pack(LENGTH, loss_mask="answer"), " pack", steps=20)
-    assert len(messages) == 4
-    for part in (
-        'column "pixel_values" is omitted',
-        'column "image_grid_thw" is omitted',
-        'replaces column "position_ids"',
-        "split a document",
-    ):
+    messages = collect_warnings(lambda: source(tmp_path, make).pack(LENGTH, keep=["pixel_values"]), " pack", steps=20)
+    assert len(messages) == 2
+    for part in 'column "image_grid_thw" is omitted', 'replaces column "position_ids"':
         assert sum(part in message for message in messages) == 1
 
 
-def test_omitted_image_in_late_document_warns(tmp_path):
+def test_omitted_image_in_late_document_raises(tmp_path):
     def make(number):
         return {**make_text_document(number), "pixel_values": [np.ones((3, 2, 2))] if number == 600 else None}
 
-    assert len(collect_warnings(lambda: make_stream(tmp_path, make, range(1, 701)).pack(LENGTH), '"pixel_values"')) == 1
+    with pytest.raises(ValueError, match='would omit column "pixel_values".*remove the column from the result'):
+        read_batches(make_stream(tmp_path, make, range(1, 701)).pack(LENGTH))
 
 
 @pytest.mark.parametrize("source", [make_stream, write_dataset])
@@ -359,7 +358,7 @@ def test_resume_allows_changed_pixel_values(tmp_path):
 @each_source
 def test_unknown_column_in_keep_raises(tmp_path, source):
     with pytest.raises(ValueError, match='column "pixels" in keep was not found in any document.*"pixel_values"'):
-        read_batches(source(tmp_path).pack(LENGTH, keep=["pixels"]))
+        read_batches(source(tmp_path).pack(LENGTH, keep=[*KEEP, "pixels"]))
 
 
 @pytest.mark.parametrize(

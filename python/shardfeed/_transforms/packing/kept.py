@@ -134,7 +134,7 @@ def is_empty(value: Sample) -> bool:
 
 
 def is_array(value: Sample) -> bool:
-    """Report whether `value` is a non-scalar numeric array or tensor, or a list of numbers or arrays.
+    """Report whether `value` is a non-scalar numeric array, a tensor or a PIL image, or a list of numbers or of those.
 
     Only the first element of a list is checked.
     """
@@ -144,6 +144,8 @@ def is_array(value: Sample) -> bool:
         first = first[0]
     if isinstance(first, numpy.ndarray) and first.dtype.kind in "OSU":  # objects or strings
         return False
+    if hasattr(type(first), "getpixel"):
+        return True
     if is_list:
         return isinstance(first, Number) or hasattr(first, "ndim")
     return bool(getattr(value, "ndim", 0))

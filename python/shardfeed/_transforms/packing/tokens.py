@@ -5,7 +5,7 @@ handled in one of three ways:
 
   - A per-token column, such as "input_ids" or "labels", has one value for each token. A TokenColumn collects it.
   - A per-document column, such as an image, is listed in pack(keep=...). A KeptColumn collects it.
-  - Any other key is omitted. If it contains arrays, Go warns the user about that.
+  - Any other key is omitted. If it contains arrays, images or labels, Go warns the user or stops.
 """
 
 from __future__ import annotations
@@ -23,19 +23,18 @@ from .token_column import TokenColumn
 
 
 class OmittedArrays:
-    """Finds the array columns that sequence packing discards, so that the user can be warned about them.
+    """Finds the arrays, images and labels that sequence packing discards, so that Go can report them.
 
     Each column is classified by its first nonempty value.
     """
 
-    def __init__(self, collected: Sequence[str]) -> None:
+    def __init__(self) -> None:
         self.keys: list[str] = []  # omitted keys that are known to contain arrays
         self.undecided: list[str] = []  # omitted keys that have had only empty values so far
-        self._collected = collected  # the keys that are not omitted
 
-    def add_keys(self, keys: Iterable[object]) -> None:
-        """Record any new column names in `keys` that sequence packing discards, for classify_keys() to inspect."""
-        known = {*self._collected, *self.undecided, *self.keys}
+    def add_keys(self, keys: Iterable[object], collected: Iterable[str]) -> None:
+        """Record any new column names in `keys` that are not `collected`, for classify_keys() to inspect."""
+        known = {*collected, *self.undecided, *self.keys}
         for key in keys:
             if isinstance(key, str) and key not in known:
                 known.add(key)
@@ -48,7 +47,7 @@ class OmittedArrays:
         """
         for key in [key for key in self.undecided if not is_empty(row.get(key))]:
             self.undecided.remove(key)
-            if is_array(row[key]):
+            if key == "labels" or is_array(row[key]):
                 self.keys.append(key)
 
 
@@ -80,7 +79,7 @@ class TokenCollector:
         self._expected_keys = expected_keys
         self._columns: list[TokenColumn] = []  # empty until a row reveals the per-token columns
         self._kept = {name: KeptColumn(name) for name in keep}
-        self.omitted = OmittedArrays(collected=names or ())
+        self.omitted = OmittedArrays()
 
     def add(self, row: Sample) -> None:
         """Append the values in `row` to the columns. Empty documents are skipped until the columns are known."""
@@ -91,10 +90,10 @@ class TokenCollector:
         is_like_earlier_rows = self._columns and type(row) is dict and row.keys() == self._expected_keys
         if not is_like_earlier_rows:
             self._check_keys(row)
-            if self._options.listed is not None:  # the per-token columns were named, so all other keys are omitted
-                self.omitted.add_keys([*row, *self._expected_keys])
             if not self._columns:
                 self._columns = choose_columns(row, self._options)  # an empty document may reveal none
+            if collected := self._options.listed or [column.name for column in self._columns]:
+                self.omitted.add_keys([*row, *self._expected_keys], collected)
         if self.omitted.undecided:
             self.omitted.classify_keys(row)
         if not self._columns:  # the columns are still unknown, so skip this empty document
