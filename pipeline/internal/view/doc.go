@@ -64,7 +64,7 @@
 //
 // For packed rows, packer.readPacked (pack_batch.go) asks the plan for the pieces of each row, gathers their
 // documents (pack_segments.go), and writes the tokens, labels, positions and the columns of Packing.Keep
-// (pack_kept_values.go).
+// (pack_kept_values.go). Package document finds the padding and the sequences within each document (pack_inspect.go).
 //
 // Buckets require two calls: [Reader.Resolve] expands them into rows, and [Reader.Read] reads those rows. A
 // Reader therefore has two numberings: schema.set numbers the buckets, and Reader.rows numbers their rows.

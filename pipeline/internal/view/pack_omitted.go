@@ -92,12 +92,12 @@ func (t *sourceTable) reportOmittedColumn(column string) error {
 	case column == positionIDs:
 		t.warnPositionsReplaced()
 	case isIrregular:
-		t.warnOmitted(column, " because its arrays have inconsistent shapes; "+shapeAdvice)
+		t.warnOmitted(column, "column %q is omitted from packed batches because its arrays have inconsistent shapes; "+shapeAdvice)
 	case slices.Contains(keep.TokenTypes, column): // such as token_type_ids
-		t.warnOmitted(column, " because it does not have one value per token in the first documents; "+
-			"provide either one value per token or an empty list; "+keep.FillAdvice)
+		t.warnOmitted(column, "column %q is omitted from packed batches because it does not have one value per token in the "+
+			"first documents; provide either one value per token or an empty list; "+keep.FillAdvice)
 	default:
-		t.warnOmitted(column, " because it does not have one value per token; "+
+		t.warnOmitted(column, "column %q is omitted from packed batches because it does not have one value per token; "+
 			"add it to Packing.Keep if the model requires it, or remove it; "+keep.FillAdvice)
 	}
 	return nil
@@ -114,8 +114,8 @@ func (t *sourceTable) reportOmittedImages(column string) error {
 		"transform and add those to Packing.Keep, or %s to train on the text alone", t.name, column, t.removalAdvice())
 }
 
-func (t *sourceTable) warnOmitted(column, reason string) {
-	t.warnOnce("omitted "+column, fmt.Sprintf("column %q is omitted from packed batches%s", column, reason))
+func (t *sourceTable) warnOmitted(column, format string) {
+	t.warnOnce("omitted "+column, fmt.Sprintf(format, column))
 }
 
 // warnPositionsReplaced warns that the stored position_ids differ from those in the packed batches.

@@ -45,7 +45,7 @@ def check_unpadded(column: str, rows: Sequence[Mapping[str, Any]]) -> None:
 
 
 def _stack(rows: Sequence[Any]) -> Array | None:
-    """Return rows of equal length as a matrix, or None unless they are nonempty lists, arrays or tensors of integers."""
+    """Return rows of equal length as a matrix, or None unless they are nonempty sequences of integers."""
     try:
         matrix = numpy.array([row.numpy(force=True) if hasattr(row, "numpy") else row for row in rows])
     except (ValueError, TypeError):

@@ -296,12 +296,13 @@ class Dataset(_Base):
 
         The strategy "best_fit" splits only documents that are longer than a row. "concat" concatenates all documents
         and cuts the result into rows. Each piece of a split document is treated as a document, and so is a row's
-        padding. too_long="drop" drops all documents that are longer than a row.
+        padding. too_long="drop" drops all documents that are longer than a row. Without either option, such a document
+        is an error if its labels or loss mask exclude some of its tokens.
 
         column is the token column. It defaults to input_ids, tokens, or the only column of integer lists. The labels
         are the tokens, unless the data has a labels column. loss_mask names a column such as "completion_mask", and
-        labels are set to -100 where that column is 0. Other per-token columns are also packed, and padded with 0,
-        except that attention_mask is omitted.
+        labels are set to -100 where that column is 0. Other per-token columns are also packed, and padded with 0.
+        Tokens whose attention_mask is 0 are left out, and position_ids or seq_lengths can divide a row into documents.
 
         flatten=True produces batches of shape [1, batch_size * length] and adds the key seq_idx, which models with
         recurrent or convolutional layers need to separate documents. Use it only with flash attention or the kernels of
