@@ -20,9 +20,7 @@ IMAGE = 10**6  # the image placeholder token
 KEEP = ["pixel_values", "image_grid_thw"]
 LENGTH = 32
 
-pytestmark = pytest.mark.filterwarnings(
-    "error:.*(omitted from packed batches|dropping .*documents|packing replaces)"
-)
+pytestmark = pytest.mark.filterwarnings("error:.*(omitted from packed batches|dropping .*documents|packing replaces)")
 
 
 def make_text_document(number):
