@@ -5,7 +5,6 @@ import (
 	"testing"
 
 	"github.com/shardfeed/shardfeed/batch"
-	"github.com/shardfeed/shardfeed/internal/rows/fingerprint"
 	"github.com/shardfeed/shardfeed/pipeline"
 	"github.com/shardfeed/shardfeed/sampler"
 	"github.com/shardfeed/shardfeed/shards"
@@ -92,9 +91,27 @@ func TestOldCursorStopsIfPackingHasLearnedPadding(t *testing.T) {
 				packed := d.Pack(pipeline.Packing{Length: 8})
 				cursor := cursorAfterFirstBatch(t, packed)
 				checkNeedsAllowChanges(t, packed, cursor, "")
-				_, cursor.Order, _ = fingerprint.Cut(cursor.Order) // v0.12.0 saved no fingerprint
-				checkNeedsAllowChanges(t, packed, cursor, c.cause)
+				checkNeedsAllowChanges(t, packed, withoutFingerprint(cursor), c.cause)
 			})
 		}
 	}
+}
+
+func TestOldCursorContinuesAfterSplittingFirst(t *testing.T) {
+	data := filesDataset(writeShards(t, idColumn(40)))
+	others := filesDataset(writeShards(t, idColumn(20)))
+	train := func(d pipeline.Dataset) pipeline.Dataset {
+		first, _ := d.Split(0.5, 0, nil)
+		return first
+	}
+	mix := func(a, b pipeline.Dataset) pipeline.Dataset {
+		return pipeline.Mix([]pipeline.Dataset{a, b}, []float64{2, 1}, 0)
+	}
+	// This mixture repeats no row, so it can still be split. Its cursor looks like that of a mixture that does.
+	c := cursorAfterFirstBatch(t, train(mix(data, others)))
+	splitFirst := mix(train(data), train(others))
+	if _, _, err := openDataset(t, splitFirst, pipeline.Config{BatchSize: 2}).Resume(c); err == nil {
+		t.Error("a run resumed on another split")
+	}
+	checkNeedsAllowChanges(t, splitFirst, withoutFingerprint(c), "is now split first")
 }

@@ -28,6 +28,18 @@ func (r resumer) resumeOnCorrectedRows(c sampler.Cursor) (*samplingPlan, sampler
 	return r.keepPosition(c, warning)
 }
 
+// splitCorrections returns a correction if cursor c was saved for a program that now splits its dataset earlier, as the
+// error about overlapping splits advises.
+func (r resumer) splitCorrections(c sampler.Cursor) []string {
+	if r.set.HasStreams() || !r.canUseHistory(c) {
+		return nil
+	}
+	if saved, err := runstate.Parse(c.Order); err != nil || !saved.SplitsLaterThan(r.initialPlan.runState) {
+		return nil
+	}
+	return []string{"it was split after an operation that can repeat rows, and is now split first"}
+}
+
 // packingChange describes the difference if cursor c was saved for the same documents, but with other options for Pack.
 // Otherwise, it returns "".
 func (r resumer) packingChange(c sampler.Cursor) string {

@@ -177,3 +177,21 @@ func (s State) splitPackingFacts() (settings, others []string) {
 	}
 	return settings, others
 }
+
+// SplitsLaterThan reports whether s and current both contain a split, and s applies it after more operations, such as
+// weighted sampling. Only such operations can have put a row on both sides.
+func (s State) SplitsLaterThan(current State) bool {
+	saved, now := s.factsBeforeSplit(), current.factsBeforeSplit()
+	return now >= 0 && saved > now
+}
+
+// factsBeforeSplit returns the number of facts that precede the first split of any source, or -1 if there is no split.
+func (s State) factsBeforeSplit() int {
+	isSplit := func(f Fact) bool { return f.kind == selection && strings.Contains(f.text, " by a split ") }
+	for _, source := range s.Sources {
+		if i := slices.IndexFunc(source.Facts, isSplit); i >= 0 {
+			return i
+		}
+	}
+	return -1
+}

@@ -192,8 +192,8 @@ func (s *Set) describeSample(sample int) string {
 // CustomIdentity returns a comparable value for OpenCustom. Two results are equal only if they stand for the same data.
 func CustomIdentity(data Data) any {
 	type reference struct {
-		reflect.Type
-		address uintptr
+		dataType reflect.Type // not embedded, because its methods would keep the linker from removing unused code
+		address  uintptr
 	}
 	switch v := reflect.ValueOf(data); {
 	case v.Comparable():

@@ -462,7 +462,7 @@ class History:
         streams = {
             each: Stream(str(source.folder), partial(tokenize, (), False)) for each, source in self.sources.items()
         }
-        data = streams[0] if 0 in streams else mix(streams, [1 if each == name else 1e-12 for each in streams])
+        data = streams[0] if 0 in streams else mix(streams, [1 if each == name else 1e-8 for each in streams])
         missing = {first_token(value) for value in self.seen if self.source_name_of(value) == name}
         passes, times = {}, Counter()
         with Loader(data, 256, shuffle=False, seed=self.seed, as_="numpy", num_workers=0) as loader:
