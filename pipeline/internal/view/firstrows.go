@@ -2,6 +2,7 @@ package view
 
 import (
 	"slices"
+	"sort"
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/base/fault"
@@ -30,15 +31,17 @@ func (s *Set) visitFirstRows(wanted func(*sourceTable) bool, visit func(t *sourc
 	rowsByTable := map[*sourceTable][]int{}
 	for sample := range min(s.numSamples, numFirstRows) {
 		leaf, row := s.resolveSample(sample)
-		t, rows := leaf.table, rowsByTable[leaf.table]
-		if needsAnotherDownload := len(rows) > 0 && t.Remote() && t.File(row) != t.File(rows[0]); !needsAnotherDownload {
-			rowsByTable[t] = append(rows, row)
-		}
+		rowsByTable[leaf.table] = append(rowsByTable[leaf.table], row)
 	}
 	for _, t := range s.tables() {
 		rows := slices.Compact(slices.Sorted(slices.Values(rowsByTable[t])))
 		if len(rows) == 0 || !wanted(t) {
 			continue
+		}
+		if t.Remote() { // download only one shard
+			starts := prefixSums(t.Rows())
+			shardEnd := starts[intervalIndex(starts, rows[0])+1]
+			rows = rows[:sort.SearchInts(rows, shardEnd)]
 		}
 		b, err := t.read(t.opts.Context, batch.Step{Samples: rows})
 		if err != nil {
