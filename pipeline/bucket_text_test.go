@@ -152,6 +152,30 @@ func TestBucketRejectsPaddedRows(t *testing.T) {
 	}
 }
 
+func TestLateBucketThatResemblesPaddingIsAccepted(t *testing.T) {
+	const rows = 102
+	texts := &tokenizedTexts{rows: rows, tokens: func(row int) []int64 {
+		if row >= 100 { // the last bucket
+			return padRight(make([]int64, row-90), 32, 7)
+		}
+		return make([]int64, 40)
+	}}
+	lengths := mapRows(rowsUpTo(rows), func(row int) float64 { return float64(len(texts.tokens(row))) })
+	cfg := texts.transformConfig()
+	cfg.BatchSize, cfg.Workers, cfg.Order = 1, 1, "sequential"
+	p := openDataset(t, filesDataset(writeTextLines(t, rows)).BucketBy(pipeline.Bucketing{Size: 64, Lengths: lengths}), cfg)
+	var last []int
+	for b, err := range p.Epoch(t.Context(), 0, 0) {
+		if err != nil {
+			t.Fatal(err)
+		}
+		last = slices.Sorted(slices.Values(b.Samples))
+	}
+	if !slices.Equal(last, []int{100, 101}) {
+		t.Errorf("the last bucket has the rows %v, want [100 101]", last)
+	}
+}
+
 // measuringOperations has the operations that measure custom data during Open.
 var measuringOperations = map[string]func(pipeline.Dataset) pipeline.Dataset{
 	"Bucket":        func(d pipeline.Dataset) pipeline.Dataset { return d.Bucket(1024, "") },

@@ -1,6 +1,7 @@
 package pipeline_test
 
 import (
+	"context"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -76,6 +77,21 @@ func TestMaxLengthSparesFixedLists(t *testing.T) {
 			if got := firstLists(t, p, c.column); got != c.want {
 				t.Errorf("stream %t, Pad %v: column %s of %s is %s, want %s", isStream, c.pad, c.column, c.rows, got, c.want)
 			}
+		}
+	}
+}
+
+func TestFixedListsAreSparedAfterTransform(t *testing.T) {
+	path := writeRowsAsJSON(t, `{"ids": [1, 2, 3], "classes": [0, 0, 0, 1]}`, `{"ids": [4], "classes": [1, 0, 0, 1]}`)
+	cfg := pipeline.Config{GlobalBatch: 2, Options: shards.Options{MaxLength: 2, Pad: map[string]float64{"input_ids": 0}}}
+	cfg.Transform = func(_ context.Context, b *batch.Batch) (*batch.Batch, error) {
+		tokens := b.Column("ids")
+		tokens.Name = "input_ids"
+		return batch.From(b.Step, tokens, b.Column("classes"))
+	}
+	for column, want := range map[string]string{"input_ids": "[1 2] [4 0]", "classes": "[0 0 0 1] [1 0 0 1]"} {
+		if got := firstLists(t, openDataset(t, filesDataset(path), cfg), column); got != want {
+			t.Errorf("column %s is %s, want %s", column, got, want)
 		}
 	}
 }

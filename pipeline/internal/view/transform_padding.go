@@ -3,6 +3,7 @@ package view
 import (
 	"maps"
 	"slices"
+	"sync/atomic"
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/base/fault"
@@ -20,6 +21,8 @@ type TransformPadder struct {
 	multiple  int                // Options.PadMultiple
 	fixed     map[string]int     // the length of each stored list column that contains vectors
 	bucketed  bool               // if so, all lists are padded, and input_ids gets an attention mask
+
+	checkedRows atomic.Int64 // the number of rows that have passed checkFirstRows
 }
 
 // NewTransformPadder returns a TransformPadder, or nil if the tables have all columns of Options.Pad.
@@ -47,7 +50,7 @@ func (r *Reader) NewTransformPadder() (*TransformPadder, error) {
 		padValues: pads,
 		maxLength: opts.MaxLength,
 		multiple:  opts.PadMultiple,
-		fixed:     r.FixedLists,
+		fixed:     r.fixedLists(),
 		bucketed:  r.set.isBucketed,
 	}, nil
 }
@@ -69,7 +72,7 @@ func (p *TransformPadder) Pad(b *batch.Batch) (*batch.Batch, error) {
 		columns = append(columns, column)
 	}
 	if p.needsMask(described) {
-		if err := checkUnpadded("Config.Transform", inputIDs, stream.ColumnsOf(b)); err != nil {
+		if err := p.checkFirstRows(b); err != nil {
 			return nil, err
 		}
 		columns = append(columns, p.attentionMask(b.Column(inputIDs)))
@@ -190,6 +193,19 @@ func (p *TransformPadder) needsMask(columns []shards.Column) bool {
 	}
 	_, padsTokens := p.padValue(columns[i])
 	return p.bucketed && padsTokens
+}
+
+// checkFirstRows returns an error if b has some of the first rows, and these are padded already. Later batches are not
+// checked, because the rows of a bucket often have one length, so that one of many buckets would look padded by chance.
+func (p *TransformPadder) checkFirstRows(b *batch.Batch) error {
+	if p.checkedRows.Load() >= numFirstRows {
+		return nil
+	}
+	if err := checkUnpadded("Config.Transform", inputIDs, stream.ColumnsOf(b)); err != nil {
+		return err
+	}
+	p.checkedRows.Add(int64(len(b.Samples)))
+	return nil
 }
 
 // attentionMask returns the attention mask that matches tokens after truncation and padding. tokens must not be padded

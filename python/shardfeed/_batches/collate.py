@@ -11,7 +11,7 @@ from __future__ import annotations
 import struct
 import sys
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from operator import countOf
 from typing import TYPE_CHECKING, Any
 
@@ -20,7 +20,7 @@ import numpy
 from .._base.devices import default_device_type, is_forked_from_cuda
 from .._options.images import bfloat16
 from .batch import Batch
-from .prepadded import check_unpadded
+from .prepadded import PaddingCheck
 from .stored import StoredList, stored_type
 
 if TYPE_CHECKING:
@@ -122,6 +122,7 @@ class Columns:
     types: Mapping[str, str]  # The dtypes of the stored columns that no transform changes.
     tensors: bool  # Whether to return torch tensors instead of NumPy arrays.
     pad_multiple: int | None = None  # The padded length is rounded up to a multiple of this.
+    check_unpadded: PaddingCheck = field(default_factory=PaddingCheck)  # Used only for buckets.
 
     def __call__(self, rows: Sequence[Any], stack: Stack) -> Batch:
         self._check_rows(rows)
@@ -271,7 +272,7 @@ def bucket(join: Columns, column: str, rows: Sequence[Any], stack: Stack) -> Bat
     vectors = find_vectors(rows, {column, *join.pad}) if join.pad_multiple else set()
     measured, column = column, _attention_mask_source(column, rows)
     token_counts = len(rows[0][column]), len(rows[0][measured])
-    check_unpadded(column, [row for row in rows if "attention_mask" not in row])
+    join.check_unpadded(column, rows)
     rows = [{**row, "attention_mask": row.get("attention_mask", [1] * len(row[column]))} for row in rows]
     default_pad = {}
     for name, value in rows[0].items():

@@ -1,7 +1,7 @@
 """Detect rows that the tokenizer has already padded, for which a generated attention mask would be wrong.
 
 Go checks stored rows, in pipeline/internal/document/padding.go. It never sees the results of a Python transform, so
-this module applies the same rule to each batch that Python collates.
+this module applies the same rule to the first batches that Python collates.
 """
 
 from __future__ import annotations
@@ -16,17 +16,31 @@ from .._base.hints import Array
 
 _MIN_RUN_LENGTH = 2  # A single token, such as the end-of-text token, is no run.
 _MIN_RUN_TOKENS = 16  # The minimum total length of the runs.
-_MAX_ROWS = 64  # Only this many rows of a batch are inspected.
+_MAX_ROWS = 64  # The check ends after this many rows.
 _IGNORED_LABEL = -100
 
 
-def check_unpadded(column: str, rows: Sequence[Mapping[str, Any]]) -> None:
+class PaddingCheck:
+    """Checks the first rows that a process collates.
+
+    The rows of a bucket often have one length, so one of many later buckets would look padded by chance.
+    """
+
+    def __init__(self) -> None:
+        self._checked_rows = 0
+
+    def __call__(self, column: str, rows: Sequence[Mapping[str, Any]]) -> None:
+        if self._checked_rows < _MAX_ROWS:
+            _check_unpadded(column, [row for row in rows[:_MAX_ROWS] if "attention_mask" not in row])
+            self._checked_rows += len(rows)
+
+
+def _check_unpadded(column: str, rows: Sequence[Mapping[str, Any]]) -> None:
     """Raise ValueError if the tokens in `column` are evidently padded.
 
     They are if the rows have one length, and most begin or end with runs of one token, of various lengths, which is
     rare elsewhere. Padding at the end is accepted if its labels are -100.
     """
-    rows = rows[:_MAX_ROWS]
     if len({len(row[column]) for row in rows}) != 1:
         return
     tokens = _stack([row[column] for row in rows])

@@ -80,3 +80,11 @@ def test_rejects_padded_rows(tmp_path: Path, transform: Any, edge: str, step: in
     options: dict[str, Any] = {"transform": transform, "num_workers": 0} if transform else {}
     with pytest.raises(ValueError, match=f"is padded .* {edge} with repeats of token 7"):
         list(Loader(dataset(tmp_path, rows).bucket(256), 1, **options))
+
+
+def test_late_bucket_that_resembles_padding_is_accepted(tmp_path: Path) -> None:
+    rows = [{"input_ids": list(range(40))} for _ in range(100)]
+    rows += [{"input_ids": [*range(100, 100 + n), *[7] * (32 - n)]} for n in (10, 20)]  # the last bucket
+    loader = Loader(dataset(tmp_path, rows).bucket(64), 1, transform=dict, num_workers=0, shuffle=False)
+    shapes = [batch["attention_mask"].shape for batch in loader]
+    assert shapes[-1] == (2, 32) and sum(shape[0] for shape in shapes) == len(rows)
