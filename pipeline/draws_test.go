@@ -97,6 +97,9 @@ func TestSplitRefusesRepeatedRows(t *testing.T) {
 	}
 	add("stratified")(repeated["weighted"].Split(0.7, 0, slices.Repeat([]int{0, 1}, 50)))
 	add("by shard")(repeated["same path"].SplitShards(0.5, 0, []int{100, 100}))
+	first, second := data.Pack(packing), data.Select(indicesBelow(50)).Pack(packing)
+	sizes := []int{openDataset(t, first, pipeline.Config{}).Len(), openDataset(t, second, pipeline.Config{}).Len()}
+	add("one packed source on each side")(pipeline.Concat(first, second).SplitShards(0.5, 0, sizes))
 	for name, both := range sides {
 		for _, side := range both {
 			if _, err := side.Open(t.Context(), pipeline.Config{}); err == nil || !strings.Contains(err.Error(), "split first") {
@@ -183,6 +186,18 @@ func TestSecondEpochOfFixedDrawFailsAndResumesWithSelect(t *testing.T) {
 				t.Errorf("with Select, the resumed run ended with %v, and has the tokens %v, want %v", err, rest, want[len(got):])
 			}
 		})
+	}
+}
+
+func TestFixedDrawStopsAfterResumingAtStartOfSecondEpoch(t *testing.T) {
+	drawn := filesDataset(writeNumberedDocuments(t, 1)).Weighted(equalWeights(100), 0).Pack(pipeline.Packing{Length: 16})
+	p := openDataset(t, drawn, pipeline.Config{BatchSize: 4})
+	epoch, skip, err := p.Resume(p.Cursor(batch.Step{Epoch: 1, Index: -1}))
+	if err != nil {
+		t.Fatal(err)
+	}
+	if _, err := tokensOfEpochs(t, p, epoch, skip, 2); err == nil || !strings.Contains(err.Error(), "omit the same rows") {
+		t.Errorf("the second epoch ended with %v, want an error about omitted rows", err)
 	}
 }
 

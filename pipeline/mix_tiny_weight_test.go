@@ -106,3 +106,14 @@ func TestResumeWithTinyWeight(t *testing.T) {
 		}
 	}
 }
+
+// The smallest share of v0.12.0 was about 1.526e-5. A mixture keeps its order unless that is off by more than 1%.
+func TestOrderChangesOnlyIfShareWasMissed(t *testing.T) {
+	sources := sourcesOfIDs(t, 2, false)
+	for weight, wantChange := range map[float64]bool{1.52e-5: false, 1.5e-5: true} {
+		p := openDataset(t, pipeline.Mix(sources, []float64{1, weight}, 800), pipeline.Config{GlobalBatch: 8})
+		if _, _, err := p.Resume(withoutFingerprint(p.Cursor(batch.Step{}))); (err != nil) != wantChange {
+			t.Errorf("weight %v: Resume = %v, want an error: %t", weight, err, wantChange)
+		}
+	}
+}
