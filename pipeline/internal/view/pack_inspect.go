@@ -103,7 +103,9 @@ func (s *Set) inspectFirstRows() error {
 // its lengths, reading them may decode or download a shard that training does not need yet.
 func (t *sourceTable) needsFirstRows() bool {
 	shard := slices.IndexFunc(t.Rows(), func(n int) bool { return n > 0 })
-	if shard < 0 || len(t.rules.OtherMasks) > 0 || len(t.rules.Markers) > 0 && !t.Remote() {
+	// Stored labels usually have their mask applied already, so such a mask is not worth a download.
+	mayIgnoreMask := len(t.rules.OtherMasks) > 0 && !(t.Remote() && hasColumn(t.Columns(), labels))
+	if shard < 0 || mayIgnoreMask || len(t.rules.Markers) > 0 && !t.Remote() {
 		return shard >= 0
 	}
 	histogram := t.storedHistogram(t.tokenColumn, shard)
