@@ -57,9 +57,9 @@ func (t *sourceTable) reportOmittedColumns(columns []shards.Column, used []strin
 }
 
 // hasOnlyEmptyMedia reports whether c is named like a column of images, but starts with empty lists only, as in the
-// text-only part of a dataset. Such lists get int64 as a placeholder for their type.
+// text-only part of a dataset. Such lists get a placeholder for their type, which depends on the format.
 func (t *sourceTable) hasOnlyEmptyMedia(c shards.Column) bool {
-	mayBePlaceholder := c.Type == batch.Int64 && len(c.Shape) == 1
+	mayBePlaceholder := (c.Type == batch.Int64 || c.Type == batch.Float64) && len(c.Shape) == 1
 	isMedia := processedMediaName().MatchString(c.Name) || isImageName(c.Name)
 	return isMedia && mayBePlaceholder && t.startsWithEmptyLists(c.Name)
 }

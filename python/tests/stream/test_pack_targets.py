@@ -6,7 +6,7 @@ from functools import partial
 import numpy as np
 import pytest
 
-from shardfeed import Loader, Stream
+from shardfeed import Dataset, Loader, Stream, write
 
 pytestmark = pytest.mark.filterwarnings("ignore:.*the documents are padded")
 
@@ -58,3 +58,9 @@ def test_image_of_a_transform_raises_unless_its_pixels_are_kept(tmp_path):
         next(iter(packed(tmp_path, {"image": image})))
     batch = next(iter(packed(tmp_path, {"image": image, "pixel_values": np.ones((1, 3))}, keep=["pixel_values"])))
     assert batch["pixel_values"].shape == (4, 3)
+
+
+def test_written_lists_of_no_images_are_accepted(tmp_path):
+    write(tmp_path / "chats", [{"input_ids": [1, 2], "images": []}, {"input_ids": [3], "images": []}])
+    (batch,) = Loader(Dataset(tmp_path / "chats").pack(3), 1, as_="numpy")
+    assert batch["input_ids"].tolist() == [[1, 2, 3]]
