@@ -3,9 +3,13 @@ package pipeline
 import (
 	"context"
 	"sync"
+	"sync/atomic"
 
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/base/fault"
+	"github.com/shardfeed/shardfeed/internal/rows/fingerprint"
 	"github.com/shardfeed/shardfeed/pipeline/internal/imaging"
+	"github.com/shardfeed/shardfeed/sampler"
 	"github.com/shardfeed/shardfeed/shards"
 )
 
@@ -23,6 +27,9 @@ type batchColumns struct {
 
 	columnsPending bool       // whether the columns are unknown until Describe succeeds
 	describeMu     sync.Mutex // serializes calls to Describe
+
+	// uncheckedCursor is the cursor from which the run has resumed. If the columns were pending then, Describe checks it.
+	uncheckedCursor atomic.Pointer[sampler.Cursor]
 }
 
 // initColumns determines the columns of the pipeline's batches. If they depend on a transform that runs in another
@@ -52,7 +59,37 @@ func (p *Pipeline) Describe(ctx context.Context) error {
 	if err := p.inferStreamColumns(ctx); err != nil {
 		return err
 	}
+	if err := p.checkResumedCursor(); err != nil {
+		return err
+	}
 	p.columnsPending = false
+	return nil
+}
+
+// recordResumedCursor saves c for checkResumedCursor. A cursor for the same step does not replace an earlier one, since
+// Python restores its bookmarks with a cursor that no longer shows which release has saved them.
+func (p *Pipeline) recordResumedCursor(c sampler.Cursor) {
+	earlier := p.uncheckedCursor.Load()
+	if earlier == nil || earlier.Epoch != c.Epoch || earlier.Step != c.Step {
+		p.uncheckedCursor.Store(&c)
+	}
+}
+
+// checkResumedCursor returns an error if the first results of a foreign transform show that the run has resumed from a
+// cursor whose rows have been corrected since. Resume could not tell, because the transform had not run yet.
+func (p *Pipeline) checkResumedCursor() error {
+	c := p.uncheckedCursor.Load()
+	if c == nil || *c == (sampler.Cursor{}) {
+		return nil
+	}
+	correction := fingerprint.OutdatedBy(c.Order, p.set.Corrections())
+	switch {
+	case correction == "":
+	case p.cfg.AllowChanges:
+		p.cfg.warnResume(correction + "; the run continues on the corrected dataset")
+	default:
+		return fault.Optionf("pipeline: %s; to continue on the corrected dataset, set Config.AllowChanges", correction)
+	}
 	return nil
 }
 

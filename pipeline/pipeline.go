@@ -187,6 +187,7 @@ func (p *Pipeline) Resume(c sampler.Cursor) (epoch, skip int, err error) {
 	}
 	p.epoch.Store(int64(at.Epoch))
 	p.epochLimit.resume(c)
+	p.recordResumedCursor(c)
 	return at.Epoch, at.Step, nil
 }
 

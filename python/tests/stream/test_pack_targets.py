@@ -64,3 +64,27 @@ def test_written_lists_of_no_images_are_accepted(tmp_path):
     write(tmp_path / "chats", [{"input_ids": [1, 2], "images": []}, {"input_ids": [3], "images": []}])
     (batch,) = Loader(Dataset(tmp_path / "chats").pack(3), 1, as_="numpy")
     assert batch["input_ids"].tolist() == [[1, 2, 3]]
+
+
+@pytest.mark.parametrize("mask, was_wrong", [([1, 1, 1, 1, 1, 1], False), ([0, 1, 1, 1, 1, 1], True)])
+def test_released_state_stops_if_the_transform_pads(tmp_path, mask, was_wrong):
+    loader = packed(tmp_path, {"attention_mask": mask})
+    batches = iter(loader)
+    next(batches)
+    state = loader.state_dict()
+    state["order"] = state["order"].rpartition(") over ")[2]  # v0.12.0 saved no fingerprint
+    expected = next(batches)["labels"].tolist()
+
+    def resume(**options):
+        stream = Stream(tmp_path / "ids.jsonl", partial(add_columns, {"attention_mask": mask}), length=60)
+        resumed = Loader(stream.pack(6), 4, as_="numpy", **options)
+        resumed.load_state_dict(state)
+        return next(iter(resumed))["labels"].tolist()
+
+    if not was_wrong:
+        assert resume() == expected
+        return
+    with pytest.raises(ValueError, match=r"v0\.12\.0.*leaves out padding.*allow_changes"):
+        resume()
+    with pytest.warns(UserWarning, match="continues on the corrected dataset"):
+        assert resume(allow_changes=True) == expected
