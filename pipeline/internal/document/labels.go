@@ -110,10 +110,10 @@ func targets(spans []Span) iter.Seq[int] {
 	}
 }
 
-// ChangesLessons reports whether honoring the spans of a document changes what a causal model learns from it, compared
+// ChangesTargets reports whether honoring the spans of a document changes what a causal model learns from it, compared
 // with treating all of its tokens as one sequence. It does not if the only difference is padding at the end that the
 // loss ignores.
-func (in *Inspector) ChangesLessons(row int, spans []Span) bool {
+func (in *Inspector) ChangesTargets(row int, spans []Span) bool {
 	if spans == nil {
 		return false
 	}

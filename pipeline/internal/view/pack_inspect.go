@@ -87,7 +87,7 @@ func (t *sourceTable) inspectFirstDocuments(columns []batch.Column, name func(ro
 	}
 	spans, err := t.findSpans(columns, name)
 	for row := range spans {
-		t.hasCorrectedSpans = t.hasCorrectedSpans || inspector.ChangesLessons(row, spans[row])
+		t.hasCorrectedSpans = t.hasCorrectedSpans || inspector.ChangesTargets(row, spans[row])
 	}
 	return err
 }
@@ -173,7 +173,8 @@ func (t *sourceTable) inspectLongDocument(ctx context.Context, row, tokens int) 
 func (t *sourceTable) inspectFirstLongDocuments(histogramOf histogramFunc) error {
 	remaining := 1024 // documents
 	if t.Remote() {
-		if t.mayHaveOtherMask() { // only a loss mask makes an error so likely that it is worth a download
+		// Only splitting a document that has a loss mask makes an error so likely that it is worth a download.
+		if t.mayHaveOtherMask() || t.rules.DropsLong || t.rules.Concatenates {
 			return nil
 		}
 		remaining = 1
