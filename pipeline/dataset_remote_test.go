@@ -105,27 +105,25 @@ func TestPackTokenFileOpenedThroughIndex(t *testing.T) {
 }
 
 func TestMaskBesideLabelsCausesNoDownloadWhenPlanning(t *testing.T) {
-	countRequests := func(columns ...batch.Column) int {
-		dir := t.TempDir()
-		w, err := shards.Create(filepath.Join(dir, "chats"), shards.WriterConfig{})
-		if err == nil {
-			err = errors.Join(w.Write(columns...), w.Close())
-		}
-		if err == nil {
-			_, err = shards.WriteIndex(filepath.Join(dir, "chats"), filepath.Join(dir, "chats.index"), shards.IndexOptions{})
-		}
-		if err != nil {
-			t.Fatal(err)
-		}
-		server := testserver.Dir(t, dir)
-		packed := pipeline.Files(server.URL+"/chats.index", shards.Options{Cache: t.TempDir()}).Pack(pipeline.Packing{Length: 8})
-		openDataset(t, packed, pipeline.Config{BatchSize: 1})
-		return len(server.Requests(".arrow"))
+	dir := t.TempDir()
+	w, err := shards.Create(filepath.Join(dir, "chats"), shards.WriterConfig{})
+	if err == nil {
+		err = errors.Join(w.Write(
+			batch.Ragged("input_ids", [][]int32{{1, 2, 3}, {4, 5, 6, 7}}),
+			batch.Ragged("labels", [][]int32{{-100, -100, 3}, {-100, -100, 6, 7}}),
+			batch.Ragged("completion_mask", [][]int32{{0, 0, 1}, {0, 0, 1, 1}}),
+		), w.Close())
 	}
-	tokens := batch.Ragged("input_ids", [][]int32{{1, 2, 3}, {4, 5, 6, 7}})
-	labels := batch.Ragged("labels", [][]int32{{-100, -100, 3}, {-100, -100, 6, 7}})
-	mask := batch.Ragged("completion_mask", [][]int32{{0, 0, 1}, {0, 0, 1, 1}})
-	if got, want := countRequests(tokens, labels, mask), countRequests(tokens, labels); got != want {
-		t.Errorf("opening made %d requests for shards, want %d as without the mask", got, want)
+	if err == nil {
+		_, err = shards.WriteIndex(filepath.Join(dir, "chats"), filepath.Join(dir, "chats.index"), shards.IndexOptions{})
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	server := testserver.Dir(t, dir)
+	packed := pipeline.Files(server.URL+"/chats.index", shards.Options{Cache: t.TempDir()}).Pack(pipeline.Packing{Length: 8})
+	openDataset(t, packed, pipeline.Config{BatchSize: 1})
+	if requests := server.Requests(".arrow"); len(requests) > 0 {
+		t.Errorf("opening made %d requests for shards, want none", len(requests))
 	}
 }
