@@ -108,7 +108,7 @@ func Start(t testing.TB) *Hub {
 // Use sets the environment to use the Hub at endpoint until the test ends. It hides the user's token.
 func Use(t testing.TB, endpoint string) {
 	for name, value := range map[string]string{
-		"HF_ENDPOINT": endpoint, "HF_TOKEN": Token, "HF_HOME": t.TempDir(),
+		"HF_ENDPOINT": endpoint, "HF_TOKEN": Token, "HF_HOME": t.TempDir(), "HF_HUB_DISABLE_IMPLICIT_TOKEN": "",
 		"HF_TOKEN_PATH": "", "HUGGING_FACE_HUB_TOKEN": "", "HF_HUB_OFFLINE": "", "HF_DATASETS_OFFLINE": "",
 	} {
 		t.Setenv(name, value)

@@ -91,10 +91,15 @@ func isHub(u *url.URL) bool {
 	return err == nil && u.Scheme == endpoint.Scheme && u.Host == endpoint.Host || u.Scheme+"://"+u.Host == publicHub
 }
 
+// isEnabled reports whether an environment variable has a value that Hugging Face's tools treat as true.
+func isEnabled(variable string) bool {
+	return slices.Contains([]string{"1", "on", "yes", "true"}, strings.ToLower(os.Getenv(variable)))
+}
+
 // checkOnline returns an error if HF_HUB_OFFLINE or HF_DATASETS_OFFLINE disables network access.
 func checkOnline() error {
 	for _, name := range []string{"HF_HUB_OFFLINE", "HF_DATASETS_OFFLINE"} {
-		if slices.Contains([]string{"1", "on", "yes", "true"}, strings.ToLower(os.Getenv(name))) {
+		if isEnabled(name) {
 			return fmt.Errorf("%w; downloads are disabled because %s is set; unset the variable to download the data",
 				remote.ErrOffline, name)
 		}
@@ -181,8 +186,14 @@ func hubAdvice(resp *http.Response, token string) (text string) {
 	if why := resp.Header.Get("X-Error-Message"); why != "" {
 		text = ": " + remote.RedactSecrets(why, token)
 	}
-	switch status := resp.StatusCode; {
-	case status == http.StatusUnauthorized, status == http.StatusForbidden:
+	status := resp.StatusCode
+	isDenied := status == http.StatusUnauthorized || status == http.StatusForbidden
+	tokenWouldHelp := isDenied || status == http.StatusTooManyRequests
+	switch {
+	case tokenWouldHelp && isEnabled(disableTokenVariable):
+		text += "; no token was sent, because " + disableTokenVariable + " is set; to read a private or gated dataset, " +
+			"or to get a higher rate limit, unset that variable, and set HF_TOKEN or run hf auth login"
+	case isDenied:
 		text += "; check the dataset name; " +
 			"if the dataset is private or gated, or the token has expired, set HF_TOKEN or run hf auth login"
 	case status == http.StatusTooManyRequests && token == "":

@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 	"regexp"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -75,6 +76,44 @@ func TestHubReportsBadURLsAndMissingToken(t *testing.T) {
 			t.Errorf("with a token that hf auth login has stored: %v, %v", files, err)
 		}
 	})
+}
+
+// As in huggingface_hub, HF_HUB_DISABLE_IMPLICIT_TOKEN withholds both the stored token and HF_TOKEN.
+func TestHubImplicitTokenCanBeDisabled(t *testing.T) {
+	for _, fromVariable := range []string{"", hubtest.Token} {
+		synctest.Test(t, func(t *testing.T) {
+			s := &hubtest.Hub{CDN: "http://store.test:81"}
+			s.Put("a.csv", []byte("a\n1\n"))
+			var hasSeenToken atomic.Bool
+			sourcetest.Serve(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+				if r.Header.Get("Authorization") != "" {
+					hasSeenToken.Store(true)
+				}
+				s.ServeHTTP(w, r)
+			}))
+			hubtest.Use(t, "http://store.test/")
+			t.Setenv("HF_TOKEN", fromVariable)
+			if err := os.WriteFile(os.Getenv("HF_HOME")+"/token", []byte(hubtest.Token), 0o600); err != nil {
+				t.Fatal(err)
+			}
+			for _, value := range []string{"1", "True", "ON", "yes"} {
+				t.Setenv("HF_HUB_DISABLE_IMPLICIT_TOKEN", value)
+				_, err := source.List(t.Context(), "hf://datasets/user/set")
+				if !errors.Is(err, fs.ErrPermission) || !strings.Contains(err.Error(), "HF_HUB_DISABLE_IMPLICIT_TOKEN is set") {
+					t.Errorf("with the value %s, got %v, want an error that names the variable", value, err)
+				}
+			}
+			if hasSeenToken.Load() {
+				t.Error("the token was sent")
+			}
+			for _, value := range []string{"", "0"} {
+				t.Setenv("HF_HUB_DISABLE_IMPLICIT_TOKEN", value)
+				if files, err := source.List(t.Context(), "hf://datasets/user/set"); err != nil || len(files) != 1 {
+					t.Errorf("with the value %q, got %v and %v, want one file", value, files, err)
+				}
+			}
+		})
+	}
 }
 
 func TestHubRevisionSyntax(t *testing.T) {

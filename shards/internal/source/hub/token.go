@@ -16,6 +16,10 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/source/internal/remote"
 )
 
+// disableTokenVariable is the environment variable that stops Hugging Face's tools from sending the user's token when
+// they read. That includes a token in HF_TOKEN.
+const disableTokenVariable = "HF_HUB_DISABLE_IMPLICIT_TOKEN"
+
 // tokenSource provides the same access token that the official Hugging Face tools use.
 type tokenSource struct {
 	mu        sync.Mutex
@@ -23,11 +27,14 @@ type tokenSource struct {
 	checkDone chan struct{} // closed when that check and any renewal have finished
 }
 
-// token returns the user's access token, or "" if there is none. Public datasets don't need one.
+// token returns the user's access token, or "" if there is none or it must not be sent. Public datasets don't need one.
 //
 // Tokens from a browser login expire. They are renewed by running the hf command, so that only Hugging Face's tools
 // ever write to the user's credentials.
 func (l *tokenSource) token(ctx context.Context) string {
+	if isEnabled(disableTokenVariable) {
+		return ""
+	}
 	if token := strings.TrimSpace(cmp.Or(os.Getenv("HF_TOKEN"), os.Getenv("HUGGING_FACE_HUB_TOKEN"))); token != "" {
 		return token
 	}
