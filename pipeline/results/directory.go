@@ -237,7 +237,7 @@ func (d *directory) commitAppended() (err error) {
 	}
 	defer func() { d.commitFailed = err != nil }()
 	for _, file := range d.files {
-		if err := file.Sync(); err != nil {
+		if err := disk.Sync(file); err != nil {
 			return d.explainFullDisk(err)
 		}
 	}

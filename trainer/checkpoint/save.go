@@ -541,7 +541,7 @@ func (s saver) writeFile(path string, writeContent func(w io.Writer) error) erro
 	}
 	err = writeContent(hookedWriter{s, f})
 	if err == nil {
-		err = s.do("sync", path, f.Sync)
+		err = s.do("sync", path, func() error { return disk.Sync(f) })
 	}
 	return cmp.Or(err, f.Close())
 }

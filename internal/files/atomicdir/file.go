@@ -42,7 +42,7 @@ func replaceFile(name string, content []byte, opts FileOptions) error {
 	defer os.Remove(temp) // no effect after a successful rename
 	_, err = f.Write(content)
 	if err == nil && !opts.Volatile {
-		err = f.Sync()
+		err = disk.Sync(f)
 	}
 	if err := errors.Join(err, f.Close()); err != nil {
 		return err

@@ -10,6 +10,7 @@ import (
 	"syscall"
 
 	"github.com/shardfeed/shardfeed/internal/base/fault"
+	"github.com/shardfeed/shardfeed/internal/files/disk"
 	"github.com/shardfeed/shardfeed/internal/files/slashpath"
 )
 
@@ -38,10 +39,10 @@ func SyncDir(name string) error {
 	d, err := os.Open(name)
 	if err == nil {
 		defer d.Close()
-		err = d.Sync()
+		err = disk.Sync(d)
 	}
 	switch {
-	case err == nil, errors.Is(err, errors.ErrUnsupported), fault.Is(err, syscall.EINVAL):
+	case err == nil, errors.Is(err, errors.ErrUnsupported), fault.Is(err, syscall.EINVAL), fault.Is(err, syscall.ENOTTY):
 		return nil
 	case errors.Is(err, fs.ErrNotExist):
 		return syncError{err, ErrRemovedBeforeSync}

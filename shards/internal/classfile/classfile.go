@@ -58,5 +58,5 @@ func Write(dir string, content []byte) error {
 		return err
 	}
 	_, err = f.Write(content)
-	return errors.Join(err, f.Sync(), f.Close())
+	return errors.Join(err, disk.Sync(f), f.Close())
 }

@@ -38,5 +38,5 @@ func Write(dir string, shards []Shard) error {
 		return err
 	}
 	_, err = f.Write(data)
-	return errors.Join(err, f.Sync(), f.Close())
+	return errors.Join(err, disk.Sync(f), f.Close())
 }

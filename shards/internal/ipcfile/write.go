@@ -107,7 +107,7 @@ func Create(name string, fields []batch.Field, opts Options) (*Writer, error) {
 	if err != nil {
 		return nil, fmt.Errorf("shards: %w", err)
 	}
-	w := &Writer{name: name, f: f, buf: writeBufferPool.Get().(*bufio.Writer), sync: f.Sync}
+	w := &Writer{name: name, f: f, buf: writeBufferPool.Get().(*bufio.Writer), sync: func() error { return disk.Sync(f) }}
 	w.dst = w.buf
 	w.buf.Reset(&preallocatingFile{File: f, isVolatile: opts.Volatile})
 	if opts.Volatile {

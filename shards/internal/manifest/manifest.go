@@ -226,7 +226,7 @@ func (m *Manifest) Write(dir string, sync bool) error {
 	}
 	_, err = f.Write(text)
 	if sync && err == nil {
-		err = f.Sync()
+		err = disk.Sync(f)
 	}
 	if err := errors.Join(err, f.Close()); err != nil {
 		return fmt.Errorf("manifest: %w", err)

@@ -65,7 +65,7 @@ func (l *Log) Len() int {
 }
 
 // Close closes the file. It returns the error of the first write that failed.
-func (l *Log) Close() error { return cmp.Or(l.err, l.file.Sync(), l.file.Close()) }
+func (l *Log) Close() error { return cmp.Or(l.err, disk.Sync(l.file), l.file.Close()) }
 
 // Get unmarshals the record for key into value, and reports whether a valid record exists.
 func (l *Log) Get(key string, value any) bool {

@@ -11,6 +11,7 @@ import (
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/base/lazy"
 	"github.com/shardfeed/shardfeed/internal/files/atomicdir"
+	"github.com/shardfeed/shardfeed/internal/files/disk"
 	"github.com/shardfeed/shardfeed/sampler"
 )
 
@@ -126,7 +127,7 @@ func (l *samplesLog) sync() error {
 	if l.file == nil {
 		return nil
 	}
-	if err := l.file.Sync(); err != nil {
+	if err := disk.Sync(l.file); err != nil {
 		return fmt.Errorf("--samples-log: %w", err)
 	}
 	return nil
