@@ -25,7 +25,14 @@ func (d *Device) Close() error {
 	firstCall := !d.closed
 	d.closed = true
 	d.closeMu.Unlock()
-	d.blockingCalls.Wait() // for the blocking driver calls that run outside the device thread
+	idle := make(chan struct{})
+	go func() {
+		d.blockingCalls.Wait() // for the blocking driver calls that run outside the device thread
+		close(idle)
+	}()
+	if _, err := receive(d, idle); err != nil {
+		return err
+	}
 	var err error
 	if firstCall {
 		err = d.doEvenIfClosed((*Thread).drain)
@@ -64,6 +71,9 @@ func (d *Device) finishClose() error {
 	err := d.doEvenIfClosed((*Thread).cleanUp)
 	if threadHasStopped := err == errClosed; threadHasStopped { // an earlier call has already released the GPU
 		return nil
+	}
+	if err := d.checkAbandoned(); err != nil {
+		return err
 	}
 	var leakErr error
 	if err != nil {
@@ -109,9 +119,14 @@ func (d *Device) stopIfUnused(leakErr error) error {
 	select {
 	case <-d.threadExited: // a concurrent call has already stopped the thread
 		return leakErr
+	case <-d.abandoned:
+		return d.abandonErr
 	case d.requests <- releaseIfUnused:
 	}
-	err := <-releaseErr
+	err, abandonErr := receive(d, releaseErr)
+	if abandonErr != nil {
+		return abandonErr
+	}
 
 	// Then stop the thread, unless it is still needed to free something.
 	if gpuReleased {

@@ -120,6 +120,8 @@ func (d *Device) Wait(ctx context.Context, e *Event) error {
 	select {
 	case err := <-result:
 		return err
+	case <-d.abandoned:
+		return d.abandonErr
 	case <-ctx.Done():
 	}
 	select {
@@ -134,11 +136,15 @@ func (d *Device) Wait(ctx context.Context, e *Event) error {
 // must come from RecordTime, and be done.
 func (d *Device) Elapsed(from, to *Event) (time.Duration, error) {
 	var milliseconds float64
-	err := <-d.runBlockingCall(func() (err error) {
+	result := d.runBlockingCall(func() (err error) {
 		milliseconds, err = from.e.Elapsed(to.e)
 		return driver.Failed("cuEventElapsedTime", err)
 	})
-	return time.Duration(milliseconds * float64(time.Millisecond)), err
+	callErr, err := receive(d, result)
+	if err != nil {
+		return 0, err
+	}
+	return time.Duration(milliseconds * float64(time.Millisecond)), callErr
 }
 
 // runBlockingCall runs f in a new goroutine with the CUDA context made current, and returns a channel that receives its
@@ -152,6 +158,10 @@ func (d *Device) runBlockingCall(f func() error) <-chan error {
 	defer d.closeMu.RUnlock()
 	if d.closed {
 		result <- errClosed
+		return result
+	}
+	if err := d.checkAbandoned(); err != nil {
+		result <- err
 		return result
 	}
 	d.blockingCalls.Go(func() {

@@ -9,6 +9,8 @@
 //	SIM_NCCL_FAIL     function@nth=code,…; a negative code raises that signal
 //	SIM_NCCL_SHM      the free bytes of /dev/shm (default: enough)
 //	SIM_NCCL_SLOW_MS  how long the start takes, and the first collective again
+//	SIM_NCCL_RECONNECT_MS     how long a later collective takes to start, if it uses a new algorithm
+//	SIM_NCCL_WAIT_FOR_PEERS   with 1, an abort or a destroy waits until all ranks have made one, or exited
 #define _GNU_SOURCE
 #include <cuda.h>
 #include <fcntl.h>
@@ -48,6 +50,7 @@ typedef struct {
 	struct {
 		char uuid[16];
 		call_t call;
+		_Atomic int connected_pid; // 0 unless the rank is connected to the others
 	} rank[RANKS];
 	char data[RANKS][CHUNK];
 } shared_t;
@@ -60,6 +63,7 @@ typedef struct comm {
 	_Atomic int aborted, error, running, inside, issuing;
 	uint64_t number;
 	bool connected;
+	unsigned algorithms; // a bit for each algorithm that has been used
 	pthread_t joiner;
 } comm_t;
 
@@ -72,8 +76,9 @@ static long setting(const char *variable, long otherwise) {
 
 static int version(void) { return (int)setting("SIM_NCCL_VERSION", 22803); }
 
-static void start_slowly(comm_t *c) {
-	for (long left = setting("SIM_NCCL_SLOW_MS", 0); left > 0 && !c->aborted; left -= 10) usleep(10000);
+// delay waits for the milliseconds in an environment variable, or until an abort.
+static void delay(comm_t *c, const char *variable) {
+	for (long left = setting(variable, 0); left > 0 && !c->aborted; left -= 10) usleep(10000);
 }
 
 static void say(int rank, const char *text) {
@@ -238,11 +243,18 @@ typedef struct {
 static __thread int depth;
 static __thread group_t group;
 
-// connect_gpus fails as NCCL does if the GPUs of a machine can't reach each other.
-static int connect_gpus(comm_t *c) {
-	if (c->connected || c->size == 1) return OK;
+// connect_gpus connects the GPUs at the first use of each algorithm, which depends on the kind and size of the
+// collective. It fails as NCCL does if the GPUs of a machine can't reach each other.
+static int connect_gpus(comm_t *c, const collective_t *k) {
+	unsigned algorithm = 1u << (2 * k->call.kind + (k->bytes > CHUNK));
+	if (c->algorithms & algorithm || c->size == 1) return OK;
+	c->algorithms |= algorithm;
+	if (c->connected) {
+		delay(c, "SIM_NCCL_RECONNECT_MS");
+		return OK;
+	}
 	c->connected = true;
-	start_slowly(c);
+	delay(c, "SIM_NCCL_SLOW_MS");
 	// With this option, Slurm can deny a task the device files of the other tasks' GPUs.
 	if (setting("SLURM_GPUS_PER_TASK", 0) && !setting("NCCL_P2P_DISABLE", 0)) {
 		say(c->rank, "Cuda failure 101 'invalid device ordinal'");
@@ -273,7 +285,7 @@ static void *issue_later(void *argument) {
 	int result = cuCtxSetCurrent(g->context) ? UNHANDLED_CUDA : OK;
 	for (int i = 0; i < g->n; i++) {
 		comm_t *c = g->of[i]->comm;
-		if (!result) result = connect_gpus(c);
+		if (!result) result = connect_gpus(c, g->of[i]);
 		if (result) free(g->of[i]);
 		else result = launch(g->of[i]);
 		if (c->issuing == 1 || result) c->error = result;
@@ -396,6 +408,7 @@ static int join(comm_t *c) {
 	close(fd);
 	if (s == MAP_FAILED) return SYSTEM;
 	c->shared = s;
+	s->rank[c->rank].connected_pid = getpid();
 	CUuuid id;
 	// Up to 2.29, NCCL takes all MIG instances of a GPU for the same device.
 	if ((version() < 23000 ? cuDeviceGetUuid : cuDeviceGetUuid_v2)(&id, c->device)) return UNHANDLED_CUDA;
@@ -427,7 +440,7 @@ static int join(comm_t *c) {
 
 static void *join_later(void *argument) {
 	comm_t *c = argument;
-	start_slowly(c);
+	delay(c, "SIM_NCCL_SLOW_MS");
 	c->error = join(c);
 	return NULL;
 }
@@ -466,14 +479,23 @@ int ncclCommGetAsyncError(comm_t *c, int *error) {
 	return OK;
 }
 
+// disconnect imitates NCCL's proxy thread, which can live as long as other ranks of the machine are connected to it.
+static void disconnect(comm_t *c) {
+	c->shared->rank[c->rank].connected_pid = 0;
+	if (!setting("SIM_NCCL_WAIT_FOR_PEERS", 0)) return;
+	for (int r = 0; r < c->size; r++)
+		for (int pid; (pid = c->shared->rank[r].connected_pid) && !kill(pid, 0);) usleep(10000);
+}
+
 static void drop(comm_t *c) {
 	pthread_join(c->joiner, NULL);
+	if (c->shared) disconnect(c);
 	if (c->shared) munmap(c->shared, sizeof(shared_t));
 	free(c);
 }
 
 static void settle(comm_t *c) {
-	while (c->running || c->issuing) usleep(100);
+	for (int i = 0; c->running || c->issuing; i++) usleep(i < 100 ? 100 : 5000);
 }
 
 int ncclCommFinalize(comm_t *c) {

@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"math"
+	"sync/atomic"
 	"time"
 
 	"github.com/shardfeed/shardfeed/pinned/cuda"
@@ -17,12 +18,15 @@ import (
 // pendingCall tracks a collective operation that is in flight on the GPU.
 type pendingCall struct {
 	name    string
-	timeout time.Duration  // applies separately to starting and to finishing; 0 means no timeout
+	seq     uint64         // sequence number, the same on all ranks
+	timeout time.Duration  // how long the operation may run once it has started; 0 means no timeout
 	values  trainer.Floats // buffer to all-reduce or broadcast
 	ready   *cuda.Event    // completes when the input has been computed; nil for an all-gather
 	end     *cuda.Event
 	done    chan struct{} // closed when the operation has finished and err is set
 	err     error
+
+	hasSlowStart atomic.Bool // whether NCCL has been slow to start the operation on some rank
 }
 
 // AllReduce starts replacing v with its sum over all ranks, after all previously queued computation. v must come from
@@ -85,9 +89,29 @@ func (g *Group) startCollective(ctx context.Context, op collective.Op, v trainer
 		if err := g.ranks.Wait(n); err != nil || call == nil {
 			return err
 		}
-		<-call.done
-		return call.err
+		return g.waitForResult(ctx, call)
 	}, nil
+}
+
+// cancelGracePeriod is how long an all-reduce or broadcast that is running on the GPU may continue after its context
+// is done. It usually finishes, which keeps the group usable.
+const cancelGracePeriod = 5 * time.Second
+
+// waitForResult waits for call, which has been dispatched, and returns its error. It aborts the group if call is still
+// running cancelGracePeriod after ctx is done.
+func (g *Group) waitForResult(ctx context.Context, call *pendingCall) error {
+	select {
+	case <-call.done:
+		return call.err
+	case <-ctx.Done():
+	}
+	select {
+	case <-call.done:
+	case <-time.After(cancelGracePeriod):
+		g.ranks.Abort(fmt.Errorf("nccl: %s: %w", call.name, context.Cause(ctx))) // this also aborts the call
+		<-call.done
+	}
+	return call.err
 }
 
 // releaseEvent releases a CUDA event that startCollective recorded, and stops tracking it.
@@ -102,10 +126,11 @@ func (g *Group) releaseEvent(ready *cuda.Event) {
 // goroutine. seq is the call's sequence number, for error messages. If launch fails, the group is aborted.
 func (g *Group) dispatch(op collective.Op, seq uint64, call *pendingCall, launch func() error) error {
 	call.name = fmt.Sprintf("%v (call %d)", op, seq)
+	call.seq = seq
 	call.done = make(chan struct{})
 	call.timeout = g.cfg.Timeout
-	if call.timeout > 0 && !g.connected[op.Kind] {
-		call.timeout = max(call.timeout, g.cfg.StartTimeout)
+	if !g.connected[op.Kind] {
+		call.timeout = g.connectTimeout()
 	}
 	g.connected[op.Kind] = true
 	if err := launch(); err != nil {
@@ -184,18 +209,6 @@ func (g *Group) submit(ctx context.Context, call *pendingCall, enqueue, onStarte
 	return g.e.Device.Do(onStarted)
 }
 
-// waitForStart waits until NCCL has placed call on the CUDA stream. The first collective operation can take minutes
-// to start, because NCCL connects the GPUs at that point.
-func (g *Group) waitForStart(ctx context.Context, call *pendingCall) error {
-	ctx, cancel := g.withDelayedCancel(ctx)
-	defer cancel()
-	if call.timeout > 0 {
-		ctx, cancel = withTimeout(ctx, call.timeout, "the collective operation did not start")
-		defer cancel()
-	}
-	return g.comm.WaitReady(ctx, call.name)
-}
-
 // Overflows returns the number of finite values on this rank that overflowed to infinity because they were sent as
 // bfloat16, either during rounding or during summation. It waits for the collective operations running on the GPU.
 func (g *Group) Overflows(ctx context.Context) (int, error) {
@@ -217,12 +230,13 @@ func (g *Group) Overflows(ctx context.Context) (int, error) {
 // still succeed if it has already received all data from the other ranks.
 const abortGracePeriod = 200 * time.Millisecond
 
-// watch waits for each collective operation in g.pending in turn, and signals its completion. If the group fails, it
-// aborts the NCCL communicator.
+// watch waits for each collective operation in g.pending in turn, and signals its completion.
 func (g *Group) watch() {
 	defer close(g.watchDone)
 	for call := range g.pending {
+		g.setRunning(call)
 		call.err = g.waitForCompletion(call)
+		g.setRunning(nil)
 		if call.err == nil && call.ready != nil {
 			call.err = g.recordTiming(call)
 			g.ranks.Abort(call.err)
@@ -230,15 +244,13 @@ func (g *Group) watch() {
 		call.end.Release()
 		close(call.done)
 	}
-	if g.comm != nil && !g.ranks.IsHealthy() {
-		g.comm.Abort()
-	}
 }
 
 // waitForCompletion waits for call to finish on the GPU, while polling for NCCL errors and enforcing the timeout. All
 // earlier calls must have finished.
 func (g *Group) waitForCompletion(call *pendingCall) error {
 	begin := time.Now()
+	defer g.listenForSlowStart(call)()
 	ended := make(chan error, 1)
 	go func() { ended <- g.e.Device.Wait(context.Background(), call.end) }()
 	poll := time.NewTicker(50 * time.Millisecond)
@@ -249,28 +261,41 @@ func (g *Group) waitForCompletion(call *pendingCall) error {
 		select {
 		case err := <-ended:
 			if err != nil {
-				err = fmt.Errorf("nccl: %s: %w", call.name, err)
-				g.ranks.Abort(err)
-			} else if g.comm.IsClosed() {
-				err = g.ranks.Err() // the results of an aborted operation are invalid
+				g.ranks.Abort(fmt.Errorf("nccl: %s: %w", call.name, err))
 			}
-			return err
+			if err != nil || g.comm.IsAborted() { // the results of an aborted operation are invalid
+				return g.ranks.Err()
+			}
+			return nil
 		case <-failed:
 			failed, graceExpired = nil, time.After(abortGracePeriod)
 		case <-graceExpired:
-			g.comm.Abort()
-			<-ended
+			_ = g.abortNCCL() // Close returns the same error
+			<-ended           // if the GPU is hung, handleFailure ends this wait
 			return g.ranks.Err()
 		case <-poll.C:
-			if _, err := g.comm.Busy(call.name); err != nil {
-				g.ranks.Abort(g.explainError(err))
-			} else if call.timeout > 0 && time.Since(begin) > call.timeout {
-				g.ranks.Abort(fmt.Errorf("nccl: %s did not finish within %v even though all ranks started it (%w); "+
-					"a GPU or a link between GPUs may be hung; try setting NCCL_P2P_DISABLE=1 to disable peer-to-peer transfers",
-					call.name, call.timeout, context.DeadlineExceeded))
-			}
+			g.ranks.Abort(g.checkProgress(call, time.Since(begin)))
 		}
 	}
+}
+
+// checkProgress returns an error if NCCL has failed, or if call has timed out after running for the duration elapsed.
+func (g *Group) checkProgress(call *pendingCall, elapsed time.Duration) error {
+	if _, err := g.comm.Busy(call.name); err != nil {
+		return g.explainError(err)
+	}
+	timeout := call.timeout
+	if call.hasSlowStart.Load() {
+		timeout = g.connectTimeout()
+	}
+	// If the program is already waiting for its next call, let that time out first, because its error names the rank.
+	const headStart = time.Second
+	if timeout == 0 || elapsed <= timeout+headStart {
+		return nil
+	}
+	return fmt.Errorf("nccl: %s did not finish within %v even though all ranks started it (%w); "+
+		"a rank, a GPU or a link between GPUs may be hung; try setting NCCL_P2P_DISABLE=1 to disable peer-to-peer transfers",
+		call.name, timeout, context.DeadlineExceeded)
 }
 
 // span holds the start and end times of a collective operation, measured with the GPU's clock.

@@ -31,6 +31,9 @@ type Group struct {
 	// length. It is called in place of Call.Perform, and returns the data concatenated in rank order. Set it once the
 	// library is initialized. While it is nil, the Hub relays all data.
 	Gather func(c *Call, seq uint64) ([]byte, error)
+	// LastProgress returns the latest time at which the other ranks were known to be working on an earlier call that
+	// runs in the background. The timeout of a later call counts from then. It may be nil. Set it before the first call.
+	LastProgress func() time.Time
 
 	name       string // name of the calling package, used as an error prefix
 	timeout    time.Duration
@@ -134,6 +137,9 @@ func (g *Group) Failed() <-chan struct{} { return g.calls.Failed() }
 
 // Err returns the cause of the group's failure, or nil if it has not failed.
 func (g *Group) Err() error { return g.calls.Err() }
+
+// PeekErr is like Err, but does not assume that the user will see the error, so Leave may still return it.
+func (g *Group) PeekErr() error { return g.calls.PeekErr() }
 
 // Context returns a context that is canceled when the group fails.
 func (g *Group) Context() context.Context { return g.ctx }
@@ -263,14 +269,15 @@ func (g *Group) gatherEqualSizes(c *Call, seq uint64) ([][]byte, error) {
 // waitForAllRanks waits until all ranks have reached the collective call c, whose sequence number is seq. If c is an
 // all-gather whose data rank 0 has relayed, it returns that data, indexed by rank.
 func (g *Group) waitForAllRanks(c *Call, seq uint64) (all [][]byte, err error) {
-	ctx, cancel := context.WithCancel(c.Ctx)
-	defer cancel()
-	defer context.AfterFunc(g.ctx, cancel)()
+	ctx, cancel := context.WithCancelCause(c.Ctx)
+	defer cancel(nil)
+	defer context.AfterFunc(g.ctx, func() { cancel(nil) })()
 	timeoutErr := fmt.Errorf("within %v: %w", g.timeout, context.DeadlineExceeded)
 	if g.timeout > 0 {
-		var done func()
-		ctx, done = context.WithTimeoutCause(ctx, g.timeout, timeoutErr)
-		defer done()
+		defer time.AfterFunc(g.timeout, func() {
+			g.waitWhileProgressing(ctx)
+			cancel(timeoutErr)
+		}).Stop()
 	}
 	all, err = g.client.Await(ctx, seq)
 	if errors.Is(err, errUnequal) {
@@ -309,6 +316,20 @@ func (g *Group) waitForAllRanks(c *Call, seq uint64) (all [][]byte, err error) {
 		g.name, c.Op, seq, err, collective.FormatRanksWithVerb(missing))
 	g.Abort(err)
 	return nil, err
+}
+
+// waitWhileProgressing waits until the group's timeout has passed since g.LastProgress, or until ctx is done.
+func (g *Group) waitWhileProgressing(ctx context.Context) {
+	for g.LastProgress != nil && ctx.Err() == nil {
+		remaining := time.Until(g.LastProgress().Add(g.timeout))
+		if remaining <= 0 {
+			return
+		}
+		select {
+		case <-ctx.Done():
+		case <-time.After(remaining):
+		}
+	}
 }
 
 // connectionLostError returns the error to report when call c fails because the connection to rank 0 was lost.

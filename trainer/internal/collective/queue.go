@@ -120,6 +120,13 @@ func (q *Queue[C]) Err() error {
 	return q.reportErr()
 }
 
+// PeekErr is like Err, but does not mark the error as reported.
+func (q *Queue[C]) PeekErr() error {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	return q.err
+}
+
 // UnreportedErr returns the queue's first error if no other call has returned it yet, and nil otherwise.
 func (q *Queue[C]) UnreportedErr() error {
 	q.mu.Lock()

@@ -7,7 +7,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"sync"
+	"sync/atomic"
 	"time"
 	"unsafe"
 
@@ -30,6 +32,10 @@ func (e *Error) Error() string { return fmt.Sprintf("nccl: %s: %s (%d)", e.Call,
 type Comm struct {
 	mu     sync.Mutex // serializes calls, because NCCL forbids aborting during another call
 	handle uintptr    // the ncclComm_t; 0 after Abort or Close
+
+	aborted   atomic.Bool // set before NCCL is told to abort
+	abortOnce sync.Once
+	abortErr  error // the result of the first Abort
 
 	// handleOut is the output parameter in which NCCL stores the handle. NCCL may write to it until the communicator
 	// is destroyed.
@@ -91,7 +97,7 @@ func New(ctx context.Context, dev *cuda.Device, worldSize, rank int, id ID) (*Co
 		err = c.WaitReady(ctx, "ncclCommInitRankConfig")
 	}
 	if err != nil {
-		return nil, errors.Join(err, c.Abort())
+		return nil, errors.Join(err, c.Abort(err))
 	}
 	return c, nil
 }
@@ -122,7 +128,9 @@ func (c *Comm) Started(callName string) (bool, error) {
 func (c *Comm) WaitReady(ctx context.Context, callName string) error {
 	for pollDuration := longPollDuration; ; pollDuration = 0 {
 		ended := ctx.Err() != nil // checked before polling, so that a finished call never fails
+		c.mu.Lock()
 		busy, err := c.pollOnControlThread(callName, pollDuration)
+		c.mu.Unlock()
 		if !busy || err != nil {
 			return err
 		}
@@ -134,13 +142,17 @@ func (c *Comm) WaitReady(ctx context.Context, callName string) error {
 }
 
 // Busy reports whether NCCL is still processing the last call, and returns any asynchronous error. callName is used
-// in error messages.
-func (c *Comm) Busy(callName string) (bool, error) { return c.pollOnControlThread(callName, 0) }
-
-// pollOnControlThread locks c and runs poll on the thread owned by c.controlDevice.
-func (c *Comm) pollOnControlThread(callName string, timeout time.Duration) (busy bool, err error) {
-	c.mu.Lock()
+// in error messages. Busy does not wait for another call on c, which may be blocked behind a hung GPU.
+func (c *Comm) Busy(callName string) (bool, error) {
+	if !c.mu.TryLock() {
+		return true, nil
+	}
 	defer c.mu.Unlock()
+	return c.pollOnControlThread(callName, 0)
+}
+
+// pollOnControlThread runs poll on the thread owned by c.controlDevice. The caller must hold c.mu.
+func (c *Comm) pollOnControlThread(callName string, timeout time.Duration) (busy bool, err error) {
 	if c.handle == 0 {
 		return false, errAborted
 	}
@@ -199,46 +211,79 @@ func (c *Comm) Broadcast(addr uintptr, n, root int, s cuda.Stream) error {
 	return invoke("ncclBroadcast", addr, addr, uintptr(n), Float32, uintptr(root), c.handle, s.Handle())
 }
 
+// abortTimeout is how long Abort waits for NCCL.
+const abortTimeout = 5 * time.Second
+
 // Abort cancels all collective operations, including those already running on the GPU. Their results are invalid, but
 // later work on the stream still runs. Abort may be called at any time, and more than once.
-func (c *Comm) Abort() error {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if c.handle == 0 {
-		return nil
-	}
-	p := c.handle
-	c.handle = 0
-	err := c.call("ncclCommAbort", p)
-	return cmp.Or(err, c.closeControlDevice())
+//
+// NCCL's abort can wait for the GPU, and for the other ranks of the machine, which may be frozen. So Abort logs cause
+// first, and leaks the communicator if NCCL does not return within abortTimeout.
+func (c *Comm) Abort(cause error) error {
+	c.abortOnce.Do(func() {
+		slog.Warn(fmt.Sprintf("aborting NCCL: %v", cause))
+		c.aborted.Store(true)
+		timeoutErr := fmt.Errorf("NCCL did not return within %v (%w); another rank or a GPU may be hung",
+			abortTimeout, context.DeadlineExceeded)
+		ctx, cancel := context.WithTimeoutCause(context.Background(), abortTimeout, timeoutErr)
+		defer cancel()
+		c.abortErr = c.release(ctx, "ncclCommAbort")
+	})
+	return c.abortErr
 }
 
-// IsClosed reports whether the communicator has been aborted or closed.
-func (c *Comm) IsClosed() bool {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	return c.handle == 0
-}
+// IsAborted reports whether Abort has been called.
+func (c *Comm) IsAborted() bool { return c.aborted.Load() }
 
-// Close waits for outstanding collective operations and then destroys the communicator.
+// Close waits for outstanding collective operations and then destroys the communicator. NCCL may wait for the other
+// ranks of the machine to do the same. If ctx is done first, Close aborts or leaks the communicator, and returns an
+// error that wraps ctx's cause.
 func (c *Comm) Close(ctx context.Context) error {
-	c.mu.Lock()
-	if c.handle == 0 {
-		c.mu.Unlock()
+	const finalize = "ncclCommFinalize"
+	err := runUntilDone(ctx, finalize, func() error {
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		if c.handle == 0 {
+			return errAborted
+		}
+		return c.call(finalize, c.handle)
+	})
+	if err == errAborted {
 		return nil
 	}
-	err := c.call("ncclCommFinalize", c.handle)
-	c.mu.Unlock()
 	if err == nil {
-		err = c.WaitReady(ctx, "ncclCommFinalize")
+		err = c.WaitReady(ctx, finalize)
 	}
 	if err != nil {
-		return errors.Join(err, c.Abort())
+		return errors.Join(err, c.Abort(err))
 	}
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	p := c.handle
-	c.handle = 0
-	err = c.call("ncclCommDestroy", p)
-	return cmp.Or(err, c.closeControlDevice())
+	return c.release(ctx, "ncclCommDestroy")
+}
+
+// release frees the communicator by calling the named NCCL function, unless it is already freed. It waits for NCCL
+// only until ctx is done.
+func (c *Comm) release(ctx context.Context, name string) error {
+	return runUntilDone(ctx, name, func() error {
+		c.mu.Lock()
+		handle := c.handle
+		c.handle = 0
+		c.mu.Unlock()
+		if handle == 0 {
+			return nil
+		}
+		return cmp.Or(c.call(name, handle), c.closeControlDevice())
+	})
+}
+
+// runUntilDone runs f in a new goroutine, and returns its error. If ctx is done first, it leaves f running, because a
+// call into NCCL cannot be interrupted. callName is used in error messages.
+func runUntilDone(ctx context.Context, callName string, f func() error) error {
+	result := make(chan error, 1)
+	go func() { result <- f() }()
+	select {
+	case err := <-result:
+		return err
+	case <-ctx.Done():
+		return fmt.Errorf("nccl: %s: %w", callName, context.Cause(ctx))
+	}
 }

@@ -56,7 +56,7 @@ func TestCallWithoutContextIsReported(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		if err := errors.Join(c.Abort(), d.Close()); err != nil {
+		if err := errors.Join(c.Abort(errors.New("the test has ended")), d.Close()); err != nil {
 			t.Fatal(err)
 		}
 		if noticed := strings.Join(cudasim.Violations(), "\n"); lost && !strings.Contains(noticed, "context: ncclGroupStart") || !lost && noticed != "" {
