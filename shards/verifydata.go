@@ -101,16 +101,17 @@ func verifyByDecoding(ctx context.Context, path string, f *format.Format, set *f
 	return v.Verified
 }
 
-// verifyParts decodes parts in parallel, counts their rows, and reports decoding errors, incompatible schemas and
-// corrupt images.
-func (v *verifier) verifyParts(ctx context.Context, path string, parts []format.Part, choice format.Choice, decodeImage func([]byte) error) {
-	type result struct {
-		types  []format.Column
-		rows   int
-		images mapped.BadImages
-		err    error
-	}
-	results := make([]result, len(parts))
+// partResult is the outcome of decoding one part.
+type partResult struct {
+	types  []format.Column
+	rows   int
+	images mapped.BadImages
+	err    error
+}
+
+// decodeParts decodes parts and their images in parallel.
+func decodeParts(ctx context.Context, path string, parts []format.Part, decodeImage func([]byte) error) []partResult {
+	results := make([]partResult, len(parts))
 	size := int64(0)
 	for _, p := range parts {
 		size += p.Bytes
@@ -144,10 +145,37 @@ func (v *verifier) verifyParts(ctx context.Context, path string, parts []format.
 		}
 		return nil
 	})
+	return results
+}
+
+// recordResult counts the rows of p, and reports its error or its corrupt images.
+func (v *verifier) recordResult(ctx context.Context, path string, p format.Part, r partResult, decodeImage func([]byte) error) {
+	if isFaultOfOneSample(p, r.err) {
+		v.verifyInSlices(ctx, path, p, r.err, decodeImage)
+		return
+	}
+	v.Rows += r.rows
+	switch {
+	case r.err != nil:
+		v.reportBad(failedFile(p, r.err), r.err)
+	case p.FileOf != nil: // each image is a file
+		for _, image := range r.images {
+			v.Bad++
+			file, _ := p.FileOf(image.Row)
+			v.report(Problem{file, -1, image.Err})
+		}
+	case r.images != nil:
+		v.reportBad(p.Name, r.images.Err())
+	}
+}
+
+// verifyParts decodes parts in parallel, counts their rows, and reports decoding errors, incompatible schemas and
+// corrupt images.
+func (v *verifier) verifyParts(ctx context.Context, path string, parts []format.Part, choice format.Choice, decodeImage func([]byte) error) {
+	results := decodeParts(ctx, path, parts, decodeImage)
 	var types []format.Column
 	var schemas decode.Schemas
 	for i, r := range results {
-		v.Rows += r.rows
 		schemas.Add(parts[i].Name, r.types)
 		if r.err == nil {
 			var all []format.Column
@@ -155,18 +183,7 @@ func (v *verifier) verifyParts(ctx context.Context, path string, parts []format.
 				types = all
 			}
 		}
-		switch {
-		case r.err != nil:
-			v.reportBad(parts[i].Name, r.err)
-		case parts[i].FileOf != nil: // each image is a file
-			for _, image := range r.images {
-				v.Bad++
-				file, _ := parts[i].FileOf(image.Row)
-				v.report(Problem{file, -1, image.Err})
-			}
-		case r.images != nil:
-			v.reportBad(parts[i].Name, r.images.Err())
-		}
+		v.recordResult(ctx, path, parts[i], r, decodeImage)
 	}
 	decode.MarkRespelled(types, func(yield func(string, []format.Column) bool) {
 		for i, r := range results {

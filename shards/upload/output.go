@@ -132,11 +132,8 @@ func (o output) list(ctx context.Context, prefix string) (*listing, error) {
 		return nil, err
 	}
 	c := &listing{files: map[string]source.File{}, attempts: map[string]bool{}, records: map[int]int{}}
-	for _, f := range files {
+	for _, f := range source.DeleteFolderMarkers(files) {
 		name := strings.TrimPrefix(f.Name, o.url(""))
-		if f.Size == 0 && strings.HasSuffix(f.Name, "/") { // skip the folder markers that cloud consoles create
-			continue
-		}
 		c.files[name] = f
 		switch m := hiddenName().FindStringSubmatch(name); {
 		case m == nil:
@@ -220,13 +217,13 @@ func (a *Attempt) listUnknown() (found *listing, unknown []string, err error) {
 }
 
 // checkNotObject returns an error if an object has the same name as the output prefix, because readers would open
-// that object instead of the dataset.
+// that object instead of the dataset. They skip an empty object as a folder marker.
 func (o output) checkNotObject(ctx context.Context) error {
 	if strings.Count(string(o), "/") == 2 { // the output is a whole bucket
 		return nil
 	}
-	_, err := source.Sibling(ctx, source.File{Name: string(o)}, path.Base(string(o)))
-	if err == nil {
+	f, err := source.Sibling(ctx, source.File{Name: string(o)}, path.Base(string(o)))
+	if err == nil && f.Size > 0 {
 		return fmt.Errorf("cannot write to %s, which is an object rather than a prefix: %w; choose a different prefix",
 			o, errExists)
 	}

@@ -47,6 +47,7 @@ func TestCreateValidatesDestination(t *testing.T) {
 		{"", bucket, ""},
 		{"", bucket + "/", ""},
 		{"out2/a", s.url + "/", ""},
+		{"out", s.url, ""},
 		{"out/", s.url, ""},
 		{"out/empty/", s.url, ""},
 		{"a", bucket, "/a: destination already exists"},
@@ -72,6 +73,9 @@ func TestCreateValidatesDestination(t *testing.T) {
 		s.deleteAllObjects()
 		if c.object != "" {
 			s.Put(c.object, nil)
+			if c.object == "out/" || strings.Contains(c.want, "an object rather") { // only a key that ends in a slash is a marker with content
+				s.Put(c.object, []byte("placeholder"))
+			}
 		}
 		before := s.Keys()
 		w, err := shards.Create(c.url, shards.WriterConfig{})

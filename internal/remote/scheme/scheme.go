@@ -78,8 +78,8 @@ func IsStore(url string) bool {
 }
 
 // containerAtAccount matches the container@account form of Azure URLs that other tools use. It captures the
-// container, account and path.
-var containerAtAccount = lazy.Regexp(`^\w+://([^/:@]*)@([^/.@]*)[^/]*(/.*)?$`)
+// container, the account, the rest of the host, and the path.
+var containerAtAccount = lazy.Regexp(`^\w+://([^/:@]*)@([^/.@]*)([^/]*)(/.*)?$`)
 
 // NamesAccount reports whether s is the Azure scheme and url includes a storage account, as in abfss://box@account/.
 func (s Scheme) NamesAccount(url string) bool {
@@ -93,6 +93,21 @@ func (s Scheme) Advice(url string) string {
 		return advice
 	}
 	m := containerAtAccount().FindStringSubmatch(url)
-	container, account, path := m[1], m[2], m[3]
-	return fmt.Sprintf("%s without @account, and set %s (in this case, az://%s%s and %s=%s)", advice, s.Endpoint, container, path, s.Endpoint, account)
+	container, account, domain, path := m[1], m[2], m[3], m[4]
+	return fmt.Sprintf("%s without @account, and set %s (in this case, az://%s%s and %s)", advice, s.Endpoint, container, path, azureSettings(account, domain))
+}
+
+// azureSettings returns the environment variables that select the Azure account at the host account+domain. The
+// account name alone would select the public cloud, where that name may belong to someone else.
+func azureSettings(account, domain string) string {
+	domain = strings.Replace(strings.ToLower(domain), ".dfs.", ".blob.", 1)
+	name := "AZURE_STORAGE_ACCOUNT=" + account
+	endpoint := "AZURE_STORAGE_SERVICE_ENDPOINT=https://" + account + domain
+	switch {
+	case domain == "" || domain == ".blob.core.windows.net":
+		return name
+	case strings.Contains(account, "-"): // OneLake's regional hosts, such as westus-onelake, are not account names
+		return endpoint
+	}
+	return name + " and " + endpoint
 }

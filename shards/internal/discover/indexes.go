@@ -177,11 +177,11 @@ func widsCounts(ctx context.Context, shards []widsShard, list source.File, files
 	for _, w := range shards {
 		byName[dir+w.relPath(list)] = w
 	}
+	if !filelist.CompareSizes(ctx, files, list.Name, func(f source.File) int64 { return byName[f.Name].Bytes }) {
+		return nil
+	}
 	for _, f := range files {
-		w := byName[f.Name]
-		if w.Bytes != 0 && w.Bytes != f.Size {
-			format.CompareSize(ctx, f.Name, f.Size, list.Name, w.Bytes)
-		} else if w.Rows > 0 {
+		if w := byName[f.Name]; w.Rows > 0 {
 			rows = append(rows, w.Rows)
 		}
 	}

@@ -60,6 +60,10 @@ type Part struct {
 	// identifies the file.
 	FileOf func(row int) (file string, rowThere int)
 
+	// Slice returns a part with n of the rows, starting at first. It is nil unless each row has its own files. If
+	// one of those cannot be read, Read returns a [FileError].
+	Slice func(first, n int) Part
+
 	// Declared, if not nil, returns the types that the file declares for the top-level fields of its rows.
 	Declared func() ([]coltype.Type, error)
 
@@ -70,6 +74,15 @@ type Part struct {
 	// SplitKeys, if not nil, returns examples of an archive's sample keys that name a split. Read must have succeeded.
 	SplitKeys func() []string
 }
+
+// FileError records which of a part's files could not be read. The message of Err already names the file.
+type FileError struct {
+	File string
+	Err  error
+}
+
+func (e *FileError) Error() string { return e.Err.Error() }
+func (e *FileError) Unwrap() error { return e.Err }
 
 // setPartDefaults fills in the Name and Bytes of each part where they are unset. Name defaults to the first file's
 // name, and Bytes to an equal share of the total size of files.

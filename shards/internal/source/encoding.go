@@ -110,7 +110,7 @@ func Measure(ctx context.Context, f File) (File, error) {
 	if err != nil {
 		return f, reportFailure(ctx, err)
 	}
-	f.Size = measured.Size
+	f.Size, f.isMeasured = measured.Size, true
 	f.indexed = nil // the index records the compressed size, which no longer matches
 	return f, nil
 }

@@ -21,13 +21,24 @@ func isRangeResponse(resp *http.Response) bool {
 	return resp.StatusCode == http.StatusPartialContent || err == nil && resp.ContentLength == last-first+1 && resp.ContentLength < size
 }
 
-// checkResponse returns an error unless the headers of resp describe the bytes [off, end) of the listed version of f.
+// bodyEnd returns the offset in the file at which the body of resp ends. resp must have passed checkResponse.
+func bodyEnd(resp *http.Response) int64 {
+	if !isRangeResponse(resp) {
+		return resp.ContentLength
+	}
+	var first, last int64
+	fmt.Sscanf(resp.Header.Get("Content-Range"), "bytes %d-%d/", &first, &last) // checkResponse has validated the header
+	return last + 1
+}
+
+// checkResponse returns an error unless the headers of resp describe the bytes [off, end) of the listed version of f, or
+// a nonempty prefix of them: HTTP lets a server send less than the requested range.
 func (f File) checkResponse(resp *http.Response, off, end int64) error {
 	size := resp.ContentLength
 	if isRangeResponse(resp) {
 		var first, last int64
 		if _, err := fmt.Sscanf(resp.Header.Get("Content-Range"), "bytes %d-%d/%d", &first, &last, &size); err != nil ||
-			first != off || last != min(end, size)-1 {
+			first != off || last < first || last >= min(end, size) {
 			return fmt.Errorf("the server sent Content-Range %q, but bytes %d-%d were requested",
 				resp.Header.Get("Content-Range"), off, end-1)
 		}

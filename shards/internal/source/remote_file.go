@@ -218,56 +218,85 @@ func (r *remoteFile) downloadHedged(ctx context.Context, b []byte, off int64) er
 	}
 }
 
-// download reads len(b) bytes at offset off into b, resuming after interrupted responses. If the server ignores the
-// range, it saves the entire file to fullCopy instead, or returns remote.ErrNoRanges if fullCopy is nil.
+// download reads len(b) bytes at offset off into b, resuming after interrupted or short responses. If the server
+// ignores the range, it saves the entire file to fullCopy instead, or returns remote.ErrNoRanges if fullCopy is nil.
 func (r *remoteFile) download(ctx context.Context, b []byte, off int64, fullCopy *fileCopy) error {
-	done, lastProgress := 0, 0
-	var sum *remote.Checksum
+	d := rangeDownload{remoteFile: r, dst: b, off: off, fullCopy: fullCopy}
+	lastProgress := 0
 	return remote.Try(ctx, r.file.Name, remote.Tries, func(ctx context.Context) error {
-		from := off + int64(done)
-		end := off + int64(len(b))
-		if from == 0 && end == r.file.Size {
-			end = 0 // omit the range, because servers send checksums only for whole files
-		}
-		resp, err := r.request(ctx, http.MethodGet, from, end)
-		if err != nil {
-			return remote.MarkMaybeSpurious(err)
-		}
-		defer resp.Body.Close()
-		if hasUnknownLength(resp) {
-			return r.file.downloadUnknownLength(ctx, resp, fullCopy)
-		}
-		if end == 0 {
-			sum = remote.ChecksumOf(resp.Header)
-		} else {
-			r.host.SupportsRanges.Store(isRangeResponse(resp))
-		}
-		err = r.file.checkResponse(resp, from, off+int64(len(b)))
-		if errors.Is(err, remote.ErrNoRanges) && fullCopy != nil {
-			if err = r.file.checkResponse(resp, 0, r.file.Size); err == nil {
-				return fullCopy.download(ctx, resp)
+		for {
+			isComplete, err := d.requestRest(ctx)
+			if err != nil && d.done >= lastProgress+remote.MinProgressBytes {
+				lastProgress = d.done
+				return remote.PartialProgress(err)
 			}
-		}
-		if err != nil {
-			return err
-		}
-		n, err := io.ReadFull(remote.WatchBody(ctx, resp.Body), b[done:])
-		done += n
-		if err != nil {
-			err = remote.InterruptedError(int64(done), int64(len(b)), err)
-			if done >= lastProgress+remote.MinProgressBytes {
-				lastProgress, err = done, remote.PartialProgress(err)
-			}
-			return err
-		}
-		if sum != nil {
-			sum.Reset()
-			sum.Write(b)
-			if err := sum.Check(); err != nil {
-				done = 0
+			if err != nil || isComplete {
 				return err
 			}
+			remote.ExtendDeadline(ctx, 0)
 		}
-		return nil
 	})
+}
+
+// rangeDownload holds the state of one call to remoteFile.download.
+type rangeDownload struct {
+	*remoteFile
+	dst      []byte
+	off      int64 // the offset of dst in the file
+	fullCopy *fileCopy
+
+	done int              // the number of bytes of dst that have arrived
+	sum  *remote.Checksum // verifies dst if it is the whole file; may be nil
+}
+
+// requestRest sends one request for the missing bytes, and reads the response. isComplete is false if the server has
+// chosen to send only some of them.
+func (d *rangeDownload) requestRest(ctx context.Context) (isComplete bool, err error) {
+	from, end := d.off+int64(d.done), d.off+int64(len(d.dst))
+	isWholeFile := from == 0 && end == d.file.Size
+	requestedEnd := end
+	if isWholeFile {
+		requestedEnd = 0 // omit the range, because servers send checksums only for whole files
+	}
+	resp, err := d.request(ctx, http.MethodGet, from, requestedEnd)
+	if err != nil {
+		return false, remote.MarkMaybeSpurious(err)
+	}
+	defer resp.Body.Close()
+	if hasUnknownLength(resp) {
+		return true, d.file.downloadUnknownLength(ctx, resp, d.fullCopy)
+	}
+	if !isWholeFile {
+		d.host.SupportsRanges.Store(isRangeResponse(resp))
+	}
+	err = d.file.checkResponse(resp, from, end)
+	if errors.Is(err, remote.ErrNoRanges) && d.fullCopy != nil {
+		if err = d.file.checkResponse(resp, 0, d.file.Size); err == nil {
+			return true, d.fullCopy.download(ctx, resp)
+		}
+	}
+	if err != nil {
+		return false, err
+	}
+	sentEnd := bodyEnd(resp)
+	if isWholeFile && sentEnd == end {
+		d.sum = remote.ChecksumOf(resp.Header)
+	}
+	n, err := io.ReadFull(remote.WatchBody(ctx, resp.Body), d.dst[d.done:d.done+int(sentEnd-from)])
+	d.done += n
+	if err != nil {
+		return false, remote.InterruptedError(int64(d.done), int64(len(d.dst)), err)
+	}
+	if sentEnd < end {
+		return false, nil
+	}
+	if d.sum != nil {
+		d.sum.Reset()
+		d.sum.Write(d.dst)
+		if err := d.sum.Check(); err != nil {
+			d.done = 0
+			return false, err
+		}
+	}
+	return true, nil
 }

@@ -235,6 +235,7 @@ func TestListReportsConfigurationErrors(t *testing.T) {
 		"another spelling":     {"s3a://b/x", nil, nil, nil, "use s3://bucket/prefix/"},
 		"Azure's container":    {"abfss://box@acct.dfs.test/x/", nil, nil, nil, "abfss://box@acct.dfs.test/x/: unsupported URL scheme"},
 		"Azure's account":      {"wasbs://box@acct.blob.test/x/?sv=1&sig=hush", nil, nil, nil, "in this case, az://box/x/ and AZURE_STORAGE_ACCOUNT=acct"},
+		"another Azure cloud":  {"abfss://box@acct.dfs.other.test/x/", nil, nil, nil, "=acct and AZURE_STORAGE_SERVICE_ENDPOINT=https://acct.blob.other.test)"},
 		"Hadoop's Azure":       {"abfss://c@a.test/x", nil, nil, nil, "use az://container/prefix/"},
 	} {
 		t.Run(name, func(t *testing.T) {

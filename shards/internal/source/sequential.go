@@ -85,6 +85,9 @@ func (r *remoteFile) needsChecksumRequest() bool {
 	if r.localCopy != nil || r.mode == modePeek {
 		return false
 	}
+	if r.file.isMeasured { // the server's size and checksum describe the compressed object
+		return false
+	}
 	return r.file.Size > r.firstRangeSize() || r.hasCachedRanges()
 }
 

@@ -48,7 +48,7 @@ func (s *objectStore) find(ctx context.Context, _ *listing, name string) (files 
 	}
 	var denied error // a prefix-scoped access policy denies HEAD on the prefix without its slash
 	if key != "" && !strings.HasSuffix(key, "/") {
-		f, err := s.stat(ctx, name)
+		f, err := s.statUnlessMarker(ctx, name)
 		if !errors.Is(err, fs.ErrNotExist) && !errors.Is(err, fs.ErrPermission) {
 			return []File{f}, err
 		} else if errors.Is(err, fs.ErrPermission) && !glob.IsPattern(key) {
@@ -116,9 +116,11 @@ func (s *objectStore) list(ctx context.Context, p glob.Pattern) ([]File, error) 
 // only into relevant directories, or "" for a flat listing.
 func (s *objectStore) listPrefix(ctx context.Context, p glob.Pattern, prefix, delimiter string) (files []File, err error) {
 	bucket, base := remote.SplitURL(p.Base)
+	dirs := dirSet{} // relative to p.Base
 	err = s.forEachPage(ctx, p.Base, bucket, base+prefix, delimiter, func(found remote.Page) error {
 		for _, o := range found.Objects {
 			rel := strings.TrimPrefix(o.Key, base)
+			dirs.addParents(rel)
 			if p.Selects(rel) || p.Hides(rel) {
 				files = append(files, File{Name: p.Base + rel, Size: o.Size, Tag: o.Tag, Root: p.Root(rel), Hidden: p.Hides(rel)})
 			} else if p.SelectsIfCleaned(rel) && o.MayHaveRows() {
@@ -126,7 +128,9 @@ func (s *objectStore) listPrefix(ctx context.Context, p glob.Pattern, prefix, de
 			}
 		}
 		for _, dir := range found.Dirs {
-			nested, err := s.listDir(ctx, p, strings.TrimPrefix(dir, base))
+			rel := strings.TrimPrefix(dir, base)
+			dirs.addParents(rel)
+			nested, err := s.listDir(ctx, p, rel)
 			if err != nil {
 				return err
 			}
@@ -137,7 +141,7 @@ func (s *objectStore) listPrefix(ctx context.Context, p glob.Pattern, prefix, de
 	if err != nil {
 		return nil, err
 	}
-	return files, nil
+	return slices.DeleteFunc(files, func(f File) bool { return !f.hasUncleanKey && dirs.isMarker(f.Name[len(p.Base):], f.Size) }), nil
 }
 
 // listDir returns the objects under the directory rel that match p. rel must be a direct child of p.Base, and end in
@@ -155,25 +159,37 @@ func (s *objectStore) listDir(ctx context.Context, p glob.Pattern, rel string) (
 	return nil, nil
 }
 
+// listsOnlyDirectories reports whether bucket rejects a listing whose prefix does not end in a slash.
+func (s *objectStore) listsOnlyDirectories(bucket string) bool {
+	return s.scheme.Name == "s3" && remote.IsS3DirectoryBucket(bucket)
+}
+
 // forEachPage lists the keys in bucket that begin with prefix, and calls visit for each page. It removes duplicate
 // entries, and fails if the listing is incomplete. If delimiter is "", the pages contain no directories. displayURL
 // identifies the listing in error messages.
 func (s *objectStore) forEachPage(ctx context.Context, displayURL, bucket, prefix, delimiter string, visit func(remote.Page) error) error {
+	sentPrefix, sentDelimiter := prefix, delimiter
+	if dir, partialName := path.Split(prefix); partialName != "" && s.listsOnlyDirectories(bucket) {
+		sentPrefix, sentDelimiter = dir, "/"
+	}
 	progress := remote.NewPageTracker()
 	for token := ""; ; {
 		var found remote.Page
 		err := remote.Try(ctx, displayURL, remote.FewTries, func(ctx context.Context) (err error) {
-			found, err = s.Page(ctx, bucket, prefix, delimiter, token)
+			found, err = s.Page(ctx, bucket, sentPrefix, sentDelimiter, token)
 			return err
 		})
 		if err == nil {
-			found, err = found.Deduplicate(prefix, progress)
+			found, err = found.Deduplicate(sentPrefix, progress)
 		}
 		if err != nil && token != "" {
 			err = remote.MaskNotExist(err) // the first page proved that the path exists
 		}
 		if err != nil {
 			return fmt.Errorf("%s: %w", displayURL, fault.MarkUnreadable(err))
+		}
+		if sentPrefix != prefix {
+			found = found.WithPrefix(prefix)
 		}
 		if delimiter == "" { // some servers group keys into directories anyway
 			for _, dir := range found.Dirs {

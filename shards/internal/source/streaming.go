@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"io"
+
+	"github.com/shardfeed/shardfeed/shards/internal/source/internal/remote"
 )
 
 // Prefetch limits for streaming reads. They are small because a stream has hundreds of readers, each of which may
@@ -39,6 +41,11 @@ type failuresKey struct{}
 // as corrupt data. onFailure may be called concurrently.
 func WatchFailures(ctx context.Context, onFailure func(error)) context.Context {
 	return context.WithValue(ctx, failuresKey{}, onFailure)
+}
+
+// IsOutage reports whether err means that a server or the network is down, rather than that one file is unreadable.
+func IsOutage(err error) bool {
+	return remote.IsUnreachable(err) || errors.Is(err, remote.ErrInterrupted)
 }
 
 // reportFailure passes a storage error to the callback registered with WatchFailures, if any, and returns err

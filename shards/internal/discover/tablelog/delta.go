@@ -120,14 +120,11 @@ func checkDelta(ctx context.Context, t *Table, selected []source.File) error {
 		return errors.New("the Delta table uses column mapping, which is not supported")
 	}
 	for _, f := range selected {
-		live := t.delta.files[t.relPath(f)]
-		if live.DeletionVector != nil {
+		if t.delta.files[t.relPath(f)].DeletionVector != nil {
 			return fmt.Errorf("file %s has a deletion vector, which is not supported", t.relPath(f))
 		}
-		if live.Size > 0 {
-			format.CompareSize(ctx, f.Name, f.Size, t.dir+t.kind.logDir, live.Size)
-		}
 	}
+	filelist.CompareSizes(ctx, selected, t.dir+t.kind.logDir, func(f source.File) int64 { return max(t.delta.files[t.relPath(f)].Size, 0) })
 	t.warnUnsupportedPartitionTypes(ctx, resolveNames(t.workDir, selected))
 	return nil
 }

@@ -10,6 +10,7 @@ import (
 	"io"
 	"path/filepath"
 	"slices"
+	"strconv"
 
 	"github.com/shardfeed/shardfeed/internal/base/lazy"
 	"github.com/shardfeed/shardfeed/shards/internal/discover/filelist"
@@ -86,15 +87,16 @@ func checkIceberg(ctx context.Context, t *Table, _ []source.File) error {
 	if err := json.NewDecoder(in).Decode(&table); err != nil {
 		return fmt.Errorf("%s: %w", f.Name, err)
 	}
-	files, size := t.data, int64(0)
+	files := t.data
 	if !t.isWhole {
 		if files, err = source.List(ctx, t.dir+"data/"); err != nil {
 			return err
 		}
 		files = parquetFiles(files)
 	}
-	for _, f := range files {
-		size += f.Size
+	sizeDiffers := func(text string) bool {
+		total, err := strconv.ParseInt(text, 10, 64)
+		return text != "" && (err != nil || !filelist.HasTotalSize(ctx, files, total))
 	}
 	for _, s := range table.Snapshots {
 		differs := func(key string, n int64) bool { return s.Summary[key] != "" && s.Summary[key] != fmt.Sprint(n) }
@@ -102,7 +104,7 @@ func checkIceberg(ctx context.Context, t *Table, _ []source.File) error {
 		case s.ID != table.Current || s.Summary["total-data-files"] == "":
 		case differs("total-delete-files", 0):
 			return errors.New("the Iceberg table has delete files, which are not supported")
-		case differs("total-data-files", int64(len(files))) || differs("total-files-size", size):
+		case differs("total-data-files", int64(len(files))) || sizeDiffers(s.Summary["total-files-size"]):
 			return fmt.Errorf("the number or total size of the data files does not match the current Iceberg snapshot "+
 				"(found %d files, expected %s)",
 				len(files), s.Summary["total-data-files"])

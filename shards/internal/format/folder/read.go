@@ -43,6 +43,9 @@ func (d *folder) splitIntoParts(rows int, sampleAt func(int) sample) (parts []fo
 				return d.read(ctx, n, partSampleAt, write)
 			},
 			FileOf: func(sampleAt int) (string, int) { return partSampleAt(sampleAt).main.Name, sampleAt },
+			Slice: func(first, n int) format.Part { // n rows of one part are again one part
+				return d.splitIntoParts(n, func(i int) sample { return partSampleAt(first + i) })[0]
+			},
 		}
 		if d.Refs { // only reading the rows reveals which columns hold references
 			p.Columns = nil
@@ -130,6 +133,9 @@ func (d *folder) readFiles(ctx context.Context, zips zipCache, files []source.Fi
 	if d.zipEntries == nil {
 		return contents, parallel.For(ctx, len(files), 2*parallel.Requests, func(ctx context.Context, i int) (err error) {
 			contents[i], err = readFile(ctx, files[i], contents[i])
+			if err != nil && ctx.Err() == nil {
+				return &format.FileError{File: files[i].Name, Err: err}
+			}
 			return err
 		})
 	}
@@ -139,7 +145,7 @@ func (d *folder) readFiles(ctx context.Context, zips zipCache, files []source.Fi
 			err = source.CheckContent(contents[i])
 		}
 		if err != nil {
-			return nil, (&format.File{File: f}).Err(err)
+			return nil, &format.FileError{File: f.Name, Err: (&format.File{File: f}).Err(err)}
 		}
 	}
 	return contents, context.Cause(ctx)

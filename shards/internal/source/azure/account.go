@@ -36,7 +36,7 @@ type azureAccount struct {
 	endpoint      string // service URL, without a trailing slash
 	key           []byte
 	sas           url.Values
-	usesTokens    bool   // whether to get access tokens from Azure's default credential chain
+	usesTokens    bool   // whether to authenticate with access tokens; see newCredential
 	credentialVar string // the environment variable expected to supply the key or SAS token
 }
 
@@ -57,11 +57,17 @@ func azureAccountFromEnv() (*azureAccount, error) {
 		return account, nil
 	}
 	nameVariable, name := firstEnvVar("AZURE_STORAGE_ACCOUNT", "AZURE_STORAGE_ACCOUNT_NAME")
-	endpointVariable, endpoint := firstEnvVar("AZURE_STORAGE_SERVICE_ENDPOINT", "AZURE_STORAGE_ENDPOINT")
-	keyVariable, key := firstEnvVar("AZURE_STORAGE_KEY", "AZURE_STORAGE_ACCOUNT_KEY", "AZURE_STORAGE_ACCESS_KEY")
+	endpointVariable, endpoint := endpointFromEnv(name)
+	keyVariable, key := firstEnvVar("AZURE_STORAGE_KEY", "AZURE_STORAGE_ACCOUNT_KEY", "AZURE_STORAGE_ACCESS_KEY", "AZURE_STORAGE_MASTER_KEY")
 	sasVariable, sas := firstEnvVar("AZURE_STORAGE_SAS_TOKEN", "AZURE_STORAGE_SAS_KEY")
 	if name == "" && (endpoint == "" || key != "") {
 		return nil, errors.New("az:// URLs require a storage account; set AZURE_STORAGE_ACCOUNT or " + azureConnectionVariable)
+	}
+	if endpoint == "" {
+		if setting := otherCloudSetting(); setting != "" {
+			return nil, fmt.Errorf("%s selects a cloud other than Azure's public one, so the storage account's address is unknown; "+
+				"set AZURE_STORAGE_SERVICE_ENDPOINT to its blob endpoint, such as https://account.blob.core.usgovcloudapi.net", setting)
+		}
 	}
 	account, err := azureSettings{name: name, endpoint: endpoint, key: key, sas: sas}.toAccount()
 	if err != nil {

@@ -40,7 +40,7 @@ type azureStore struct {
 func New(client *http.Client) remote.Store {
 	direct := *client // disable redirects: Azure sends none, and they could leak the credentials
 	direct.CheckRedirect = func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }
-	return &azureStore{client: &direct}
+	return &azureStore{client: &direct, tokens: tokenCache{client: &direct}}
 }
 
 func (s *azureStore) Identity() string {
@@ -68,17 +68,17 @@ func (s *azureStore) Request(ctx context.Context, method string, f remote.File, 
 	if err != nil {
 		return nil, err
 	}
-	if isAzureFolder(resp.Header.Get("X-Ms-Meta-Hdi_isfolder"), resp.ContentLength) {
+	if isAzureFolder(resp.ContentLength, func(name string) string { return resp.Header.Get("X-Ms-Meta-" + name) }) {
 		resp.Body.Close()
 		return nil, &remote.StatusError{Status: http.StatusNotFound, Text: "the path is a directory"}
 	}
 	return resp, nil
 }
 
-// isAzureFolder reports whether a blob is a directory marker, as used by accounts with a hierarchical namespace.
-// isFolder is the value of the blob's hdi_isfolder metadata.
-func isAzureFolder(isFolder string, size int64) bool {
-	return size == 0 && strings.EqualFold(isFolder, "true")
+// isAzureFolder reports whether a blob is a directory marker, as used by accounts with a hierarchical namespace,
+// or by the adlfs library. metadata returns the value of the blob's metadata entry with a given name.
+func isAzureFolder(size int64, metadata func(name string) string) bool {
+	return size == 0 && (strings.EqualFold(metadata("hdi_isfolder"), "true") || strings.EqualFold(metadata("is_directory"), "true"))
 }
 
 func (s *azureStore) Remove(ctx context.Context, container, key string) error {

@@ -103,7 +103,7 @@ func (a *azureAccount) accessDeniedAdvice(r *remote.StatusError, c azureCall, h 
 	switch {
 	case r.Code == "KeyBasedAuthenticationNotPermitted":
 		return "access denied: the account does not allow key authentication; unset " + a.credentialVar +
-			", set AZURE_STORAGE_ACCOUNT, and run az login: "
+			", set " + a.addressSettings() + ", and run az login: "
 	case a.key != nil && time.Since(serverTime).Abs() > maxClockSkew:
 		return fmt.Sprintf("access denied: this machine's clock is off by %v; correct the system time: ",
 			time.Since(serverTime).Abs().Round(time.Minute))
@@ -116,10 +116,20 @@ func (a *azureAccount) accessDeniedAdvice(r *remote.StatusError, c azureCall, h 
 			"or is not valid yet; generate a new one: "
 	case a.sas != nil:
 		return remote.AdviceDenied(verb) + "check that the SAS token in " + a.credentialVar + " is valid and has the permissions " + permissions + firewall
+	case authFailed && accessTokenFromEnv() != "":
+		return "access denied: the token in AZURE_STORAGE_TOKEN has expired or is for another tenant; set a new one: "
 	case authFailed:
 		return "access denied: the token has expired or is for another tenant; run az login --tenant with the account's tenant: "
 	}
 	return remote.AdviceDenied(verb) + "check that the identity has the role Storage Blob Data " + role + firewall
+}
+
+// addressSettings returns the environment variables that select the account a without a connection string.
+func (a *azureAccount) addressSettings() string {
+	if a.endpoint == "https://"+a.name+".blob."+azureSuffix {
+		return "AZURE_STORAGE_ACCOUNT"
+	}
+	return "AZURE_STORAGE_ACCOUNT and AZURE_STORAGE_SERVICE_ENDPOINT=" + a.endpoint
 }
 
 // parseSASExpiry parses the expiry time of a SAS token, and reports whether it succeeded.
@@ -135,7 +145,10 @@ func parseSASExpiry(text string) (time.Time, bool) {
 // requestError converts a failure to obtain a token into the user-facing error for request c.
 func (e *azureTokenError) requestError(a *azureAccount, c azureCall) error {
 	if e.hasExpired { // the login server may be down, so a retry may succeed
-		return fmt.Errorf("the credentials cannot be renewed: %s; %s", e.reason, adviceAzureLogin)
+		return fmt.Errorf("the credentials cannot be renewed: %w: %s; %s", remote.ErrNoResponse, e.reason, adviceAzureLogin)
+	}
+	if e.isOutage {
+		return fmt.Errorf("failed to get an access token: %w: %s", remote.ErrNoResponse, e.reason)
 	}
 	text := fmt.Sprintf("access denied: no credentials found for %s/%s; check the account and container names, and %s: %s",
 		a.endpoint, c.container, adviceAzureLogin, e.reason)

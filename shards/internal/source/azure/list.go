@@ -82,13 +82,15 @@ func parseAzureListing(body []byte) (remote.Page, error) {
 		if blob.Name == "" || blob.Size == nil || *blob.Size < 0 {
 			return remote.Page{}, remote.InvalidListingError("the endpoint")
 		}
-		isFolder := ""
-		for _, entry := range blob.Metadata.Entries {
-			if strings.EqualFold(entry.XMLName.Local, "hdi_isfolder") {
-				isFolder = entry.Value
+		metadata := func(name string) string {
+			for _, entry := range blob.Metadata.Entries {
+				if strings.EqualFold(entry.XMLName.Local, name) {
+					return entry.Value
+				}
 			}
+			return ""
 		}
-		if !isAzureFolder(isFolder, *blob.Size) {
+		if !isAzureFolder(*blob.Size, metadata) {
 			tag := cmp.Or(strings.Trim(blob.ETag, `"`), blob.Modified)
 			p.Objects = append(p.Objects, remote.Object{Key: string(blob.Name), Size: *blob.Size, Tag: tag})
 		}

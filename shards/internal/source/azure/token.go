@@ -5,6 +5,7 @@ package azure
 import (
 	"context"
 	"errors"
+	"net/http"
 	"os"
 	"strings"
 	"time"
@@ -32,6 +33,8 @@ var Chain = func() (azcore.TokenCredential, error) {
 // tokenCache caches the access token from Azure's credential chain. Without it, every request could run the Azure
 // CLI.
 type tokenCache struct {
+	client *http.Client // for login requests
+
 	mu        remote.Mutex
 	chain     azcore.TokenCredential
 	token     azcore.AccessToken // the most recently obtained token
@@ -64,7 +67,18 @@ func (t *tokenCache) get(ctx context.Context, rejected string) (string, error) {
 	if t.err == nil || time.Now().Before(t.token.ExpiresOn) {
 		return t.token.Token, nil
 	}
-	return "", &azureTokenError{reason: redactChainError(t.err), hasExpired: t.token.Token != "", isRetryable: t.failures < maxTokenAttempts}
+	return "", &azureTokenError{
+		reason:      redactChainError(t.err),
+		hasExpired:  t.token.Token != "",
+		isOutage:    isLoginOutage(t.err),
+		isRetryable: t.failures < maxTokenAttempts,
+	}
+}
+
+// isLoginOutage reports whether err means that the login server is overloaded or failing.
+func isLoginOutage(err error) bool {
+	failed, ok := errors.AsType[*azidentity.AuthenticationFailedError](err)
+	return ok && failed.RawResponse != nil && (&remote.StatusError{Status: failed.RawResponse.StatusCode}).IsUnavailable()
 }
 
 // needsRefresh reports whether to fetch a new token, because the cached one is missing, is expiring or equals
@@ -80,7 +94,7 @@ func (t *tokenCache) needsRefresh(rejected string) bool {
 
 func (t *tokenCache) fetch(ctx context.Context) (azcore.AccessToken, error) {
 	if t.chain == nil {
-		chain, err := Chain()
+		chain, err := newCredential(t.client)
 		if err != nil {
 			return azcore.AccessToken{}, err
 		}
@@ -97,6 +111,7 @@ func (t *tokenCache) fetch(ctx context.Context) (azcore.AccessToken, error) {
 type azureTokenError struct {
 	reason      string
 	hasExpired  bool // whether an earlier token was obtained and has expired
+	isOutage    bool // whether the login server has reported that it is unavailable
 	isRetryable bool // whether an immediate retry would query the credential chain again
 }
 
@@ -110,7 +125,8 @@ var (
 // redactChainError formats an error from the credential chain as a single line, with secrets removed. The original
 // error may quote a login server's response or a command's output.
 func redactChainError(err error) string {
-	text := remote.RedactSecrets(err.Error(), os.Getenv("AZURE_CLIENT_SECRET"), os.Getenv("AZURE_PASSWORD"), os.Getenv("AZURE_CLIENT_CERTIFICATE_PASSWORD"))
+	text := remote.RedactSecrets(err.Error(), os.Getenv("AZURE_CLIENT_SECRET"), os.Getenv("AZURE_STORAGE_CLIENT_SECRET"),
+		os.Getenv("AZURE_PASSWORD"), os.Getenv("AZURE_CLIENT_CERTIFICATE_PASSWORD"))
 	text = jsonWebToken().ReplaceAllString(text, "***")
 	text = dashedLine().ReplaceAllString(text, "")
 	return strings.Join(strings.Fields(text), " ")

@@ -31,11 +31,16 @@ import (
 type fakeCredential struct {
 	calls atomic.Int64
 	err   error // if set, GetToken fails with this error
+
+	recovery time.Time // if set, the time after which err no longer applies
 }
 
 func (c *fakeCredential) GetToken(_ context.Context, o policy.TokenRequestOptions) (azcore.AccessToken, error) {
 	if !slices.Equal(o.Scopes, []string{"https://storage.azure.com/.default"}) {
 		return azcore.AccessToken{}, fmt.Errorf("the scopes are %q", o.Scopes)
+	}
+	if !c.recovery.IsZero() && time.Now().After(c.recovery) {
+		c.err = nil
 	}
 	return azcore.AccessToken{Token: fmt.Sprint("token", c.calls.Add(1)), ExpiresOn: time.Now().Add(time.Hour)}, c.err
 }

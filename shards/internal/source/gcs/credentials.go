@@ -11,6 +11,7 @@ import (
 	"net/http"
 	"os"
 	"runtime"
+	"strconv"
 	"strings"
 	"sync"
 	"time"
@@ -18,6 +19,7 @@ import (
 	"golang.org/x/oauth2"
 	"golang.org/x/oauth2/google"
 
+	"github.com/shardfeed/shardfeed/internal/base/lazy"
 	"github.com/shardfeed/shardfeed/internal/files/slashpath"
 	"github.com/shardfeed/shardfeed/shards/internal/source/internal/remote"
 )
@@ -94,6 +96,9 @@ func (l *loginAttempt) isStale() bool {
 // get waits for the current login attempt and returns it, starting a new one if necessary. If no credentials are
 // available, the returned attempt has no token.
 func (t *tokenCache) get(ctx context.Context) (*loginAttempt, error) {
+	if err := checkUniverse(os.Getenv("GOOGLE_CLOUD_UNIVERSE_DOMAIN")); err != nil {
+		return nil, err
+	}
 	t.mu.Lock()
 	if t.current != nil && t.current.accessToken() != "" {
 		t.hadToken = true
@@ -193,15 +198,38 @@ func googleCredentialsFile() (file string, isExplicit bool) {
 	return file, false
 }
 
+// credentialsFile holds the fields of a credentials file that the OAuth library leaves to its caller.
+type credentialsFile struct {
+	Type         google.CredentialsType
+	QuotaProject string `json:"quota_project_id"`
+	Universe     string `json:"universe_domain"`
+	Source       struct {
+		Universe string `json:"universe_domain"`
+	} `json:"source_credentials"` // the identity that impersonates a service account
+}
+
+// quotaProjectOfCredentials returns the project that the credentials file names for billing, or "" if there is none.
+func quotaProjectOfCredentials() string {
+	name, _ := googleCredentialsFile()
+	var file credentialsFile
+	json.Unmarshal([]byte(remote.ReadText(name)), &file) // the login reports a malformed file
+	return file.QuotaProject
+}
+
+var statusInError = lazy.Regexp(`: status code (\d{3}):`)
+
 // tokenFromJSON obtains an access token using the contents of a credentials file. Its errors quote neither the file
 // nor the server's response, which may contain secrets.
 func (t *tokenCache) tokenFromJSON(text []byte) (*oauth2.Token, error) {
 	client := *t.client
 	client.Timeout = remote.Deadline
 	ctx := context.WithValue(context.Background(), oauth2.HTTPClient, &client)
-	var file struct{ Type google.CredentialsType }
+	var file credentialsFile
 	if json.Unmarshal(text, &file) != nil || file.Type == "" {
 		return nil, badCredentialsError("the credentials file must be JSON with a type field")
+	}
+	if err := checkUniverse(file.Universe, file.Source.Universe); err != nil {
+		return nil, err
 	}
 	credentials, err := google.CredentialsFromJSONWithType(ctx, text, file.Type, googleScope)
 	if err != nil {
@@ -221,6 +249,12 @@ func (t *tokenCache) tokenFromJSON(text []byte) (*oauth2.Token, error) {
 	}
 	why := err.Error()
 	why = remote.RedactSecrets(why[:strings.IndexAny(why+"\n", "{<\n")])
+	if m := statusInError().FindStringSubmatch(why); m != nil { // federation and impersonation don't return a RetrieveError
+		status, _ := strconv.Atoi(m[1])
+		if r := (&remote.StatusError{Status: status, Text: "failed to get an access token: " + remote.StatusMessage(status)}); r.IsUnavailable() {
+			return nil, r
+		}
+	}
 	if strings.Contains(why, `Post "`) || strings.Contains(why, `Get "`) { // the library doesn't wrap a url.Error
 		return nil, fmt.Errorf("failed to get an access token: %w: %s", remote.ErrNoResponse, why)
 	}

@@ -15,6 +15,7 @@ import (
 	"net/url"
 	"os"
 	"strings"
+	"sync"
 
 	"github.com/shardfeed/shardfeed/internal/remote/redact"
 	"github.com/shardfeed/shardfeed/shards/internal/source/internal/remote"
@@ -26,6 +27,7 @@ import (
 type gcsStore struct {
 	client *http.Client
 	tokens tokenCache
+	payers sync.Map // maps each bucket that has demanded payment to the quota project of the credentials
 }
 
 // New returns a store that sends its requests with client.
@@ -56,9 +58,6 @@ func gcsURL(api, bucket, key string, query url.Values) string {
 	if key != "" {
 		address += "/" + escape(key)
 	}
-	if project := os.Getenv("GOOGLE_CLOUD_QUOTA_PROJECT"); project != "" {
-		query.Set("userProject", project)
-	}
 	return address + "?" + query.Encode()
 }
 
@@ -71,7 +70,31 @@ type gcsCall struct {
 	body        string
 }
 
+// call sends a request, and bills it to the configured project. The credentials' quota project is used only for
+// Requester Pays buckets, because naming a project requires a permission that other buckets don't need.
 func (g *gcsStore) call(ctx context.Context, c gcsCall) (*http.Response, error) {
+	stored, _ := g.payers.Load(c.bucket)
+	payer, _ := stored.(string)
+	payer = cmp.Or(os.Getenv("GOOGLE_CLOUD_QUOTA_PROJECT"), payer)
+	resp, err := g.send(ctx, c, payer)
+	if r, refused := errors.AsType[*remote.StatusError](err); !refused || r.Code != codeRequesterPays || payer != "" {
+		return resp, err
+	}
+	if payer = quotaProjectOfCredentials(); payer == "" {
+		return nil, err
+	}
+	g.payers.Store(c.bucket, payer)
+	return g.send(ctx, c, payer)
+}
+
+// codeRequesterPays is the StatusError.Code for a request that names no project, although the bucket requires one.
+const codeRequesterPays = "UserProjectMissing"
+
+// send authenticates and sends a request. It is billed to the project payer, unless that is "".
+func (g *gcsStore) send(ctx context.Context, c gcsCall, payer string) (*http.Response, error) {
+	if payer != "" {
+		c.query.Set("userProject", payer)
+	}
 	address := gcsURL(cmp.Or(c.api, "/storage/v1"), c.bucket, c.key, c.query)
 	req, err := http.NewRequestWithContext(ctx, c.method, address, strings.NewReader(c.body))
 	if err != nil || req.URL.Host == "" || !web.IsURL(address) {
@@ -129,6 +152,7 @@ func annotateError(r *remote.StatusError, method string, body []byte, secret str
 	verb := cmp.Or(map[string]string{http.MethodGet: "read", http.MethodDelete: "delete"}[method], "write")
 	switch {
 	case strings.Contains(strings.ToLower(message), "requester pays"):
+		r.Code = codeRequesterPays
 		r.Text = "set GOOGLE_CLOUD_QUOTA_PROJECT to the project that pays for the requests: " + r.Text
 	case r.Status == http.StatusInsufficientStorage, r.Code == "quotaExceeded" && verb == "write":
 		r.Text = remote.AdviceFull + r.Text

@@ -46,6 +46,9 @@ func MetadataToken(transport http.RoundTripper) (*oauth2.Token, error) {
 	for {
 		token, err := requestMetadataToken(ctx, transport, cmp.Or(host, metadataAddress))
 		if err == nil {
+			err = checkMachineUniverse(ctx, transport, cmp.Or(host, metadataAddress))
+		}
+		if err == nil {
 			return token, nil
 		}
 		if expected && remote.IsUnreachable(err) {
@@ -59,10 +62,9 @@ func MetadataToken(transport http.RoundTripper) (*oauth2.Token, error) {
 	}
 }
 
-// requestMetadataToken sends a single token request to the metadata server at host. Its errors never quote the
-// response body.
-func requestMetadataToken(ctx context.Context, transport http.RoundTripper, host string) (*oauth2.Token, error) {
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+host+"/computeMetadata/v1/instance/service-accounts/default/token", nil)
+// getMetadata requests the value at path from the metadata server at host. The caller must close the response body.
+func getMetadata(ctx context.Context, transport http.RoundTripper, host, path string) (*http.Response, error) {
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+host+"/computeMetadata/v1/"+path, nil)
 	if err != nil {
 		return nil, errors.New("GCE_METADATA_HOST is malformed: expected host:port")
 	}
@@ -71,10 +73,21 @@ func requestMetadataToken(ctx context.Context, transport http.RoundTripper, host
 	if err != nil {
 		return nil, remote.TransportError(err)
 	}
-	defer resp.Body.Close()
 	if resp.StatusCode != http.StatusOK {
+		resp.Body.Close()
 		return nil, &remote.StatusError{Status: resp.StatusCode, Text: remote.StatusMessage(resp.StatusCode)}
 	}
+	return resp, nil
+}
+
+// requestMetadataToken sends a single token request to the metadata server at host. Its errors never quote the
+// response body.
+func requestMetadataToken(ctx context.Context, transport http.RoundTripper, host string) (*oauth2.Token, error) {
+	resp, err := getMetadata(ctx, transport, host, "instance/service-accounts/default/token")
+	if err != nil {
+		return nil, err
+	}
+	defer resp.Body.Close()
 	var token oauth2.Token
 	if json.NewDecoder(io.LimitReader(resp.Body, 1<<20)).Decode(&token) != nil || token.AccessToken == "" || token.ExpiresIn <= 0 {
 		return nil, errors.New("the server's response does not contain a valid access token")

@@ -33,6 +33,7 @@ func TestGCSMetadataServerStartsLate(t *testing.T) {
 		"soon":               {3 * time.Second, 200, `{"access_token":"hush","expires_in":3600}`, ""},
 		"after a whole miss": {gcs.MetadataTimeout + 3*time.Second, 200, `{"access_token":"hush","expires_in":3600}`, ""},
 		"never":              {time.Hour, 0, "", "failed to get a token from Google's metadata server: no response"},
+		"another universe":   {0, 200, `{"access_token":"hush","expires_in":3600}`, "universe other.test"},
 		"no account":         {0, 404, "hush", "404 Not Found"},
 		"another server":     {0, 200, "hush", "does not contain a valid access token"},
 	} {
@@ -41,6 +42,14 @@ func TestGCSMetadataServerStartsLate(t *testing.T) {
 				t.Setenv("GCE_METADATA_HOST", "store.test:81")
 				start := time.Now()
 				_, dial := sourcetest.Serve(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+					if r.URL.Path == "/computeMetadata/v1/universe/universe-domain" {
+						if name == "another universe" {
+							fmt.Fprint(w, "other.test")
+						} else {
+							http.NotFound(w, r)
+						}
+						return
+					}
 					if r.URL.Path != "/computeMetadata/v1/instance/service-accounts/default/token" || r.Header.Get("Metadata-Flavor") != "Google" {
 						t.Errorf("unexpected request for %s with headers %v", r.URL, r.Header)
 					}

@@ -70,7 +70,7 @@ func (s *s3Store) connect(ctx context.Context) (*connection, error) {
 	case err == nil:
 		s.hadCredentials = true
 	case s.hadCredentials:
-		return nil, fmt.Errorf("the credentials cannot be renewed: %v", c.credentialsErr)
+		return nil, fmt.Errorf("the credentials cannot be renewed: %w: %v", remote.ErrNoResponse, c.credentialsErr)
 	default:
 		s.failedLookups++
 		cfg.Credentials = aws.AnonymousCredentials{}

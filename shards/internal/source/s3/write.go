@@ -6,6 +6,7 @@ import (
 	"context"
 	"crypto/md5"
 	"errors"
+	"hash/crc32"
 	"io"
 	"io/fs"
 	"net/http"
@@ -22,8 +23,7 @@ import (
 // MaxS3Parts is the largest number of parts that S3 accepts in a multipart upload.
 const MaxS3Parts = 10_000
 
-// s3Write holds the state of one call to Put. Uploads are verified with Content-MD5, which all S3-compatible servers
-// support.
+// s3Write holds the state of one call to Put.
 type s3Write struct {
 	*s3Store
 	bucket, key string
@@ -117,24 +117,41 @@ func (w *s3Write) commit(ctx context.Context, do s3Request) error {
 	return err
 }
 
-func (w *s3Write) putWhole(ctx context.Context, content *io.SectionReader) error {
+// uploadChecksum is the checksum with which the server verifies an upload. One of its fields is set.
+type uploadChecksum struct{ md5, crc32 *string }
+
+// checksum returns the checksum for content. S3-compatible servers support Content-MD5, but directory buckets reject it.
+func (w *s3Write) checksum(content *io.SectionReader) (uploadChecksum, error) {
+	if remote.IsS3DirectoryBucket(w.bucket) {
+		sum, err := remote.HashOf(crc32.NewIEEE(), content)
+		return uploadChecksum{crc32: &sum}, err
+	}
 	sum, err := remote.HashOf(md5.New(), content)
+	return uploadChecksum{md5: &sum}, err
+}
+
+func (w *s3Write) putWhole(ctx context.Context, content *io.SectionReader) error {
+	sum, err := w.checksum(content)
 	if err != nil {
 		return err
 	}
 	return w.commit(ctx, func(ctx context.Context, c *s3.Client, region func(*s3.Options)) error {
 		_, err := c.PutObject(ctx, &s3.PutObjectInput{
 			Bucket: &w.bucket, Key: &w.key, IfMatch: w.ifMatch, IfNoneMatch: w.ifNoneMatch,
-			Body: remote.NewUploadBody(ctx, content), ContentLength: aws.Int64(content.Size()), ContentMD5: &sum,
+			Body: remote.NewUploadBody(ctx, content), ContentLength: aws.Int64(content.Size()), ContentMD5: sum.md5, ChecksumCRC32: sum.crc32,
 		}, region)
 		return err
 	})
 }
 
 func (w *s3Write) putParts(ctx context.Context, parts []*io.SectionReader) (err error) {
+	start := &s3.CreateMultipartUploadInput{Bucket: &w.bucket, Key: &w.key}
+	if remote.IsS3DirectoryBucket(w.bucket) {
+		start.ChecksumAlgorithm = types.ChecksumAlgorithmCrc32
+	}
 	var id *string
 	err = w.send(ctx, func(ctx context.Context, c *s3.Client, region func(*s3.Options)) error {
-		out, err := c.CreateMultipartUpload(ctx, &s3.CreateMultipartUploadInput{Bucket: &w.bucket, Key: &w.key}, region)
+		out, err := c.CreateMultipartUpload(ctx, start, region)
 		if err == nil {
 			id = out.UploadId
 		}
@@ -171,15 +188,15 @@ func (w *s3Write) putParts(ctx context.Context, parts []*io.SectionReader) (err 
 }
 
 func (w *s3Write) putPart(ctx context.Context, id *string, number int32, part *io.SectionReader) (types.CompletedPart, error) {
-	sent := types.CompletedPart{PartNumber: &number}
-	sum, err := remote.HashOf(md5.New(), part)
+	sum, err := w.checksum(part)
+	sent := types.CompletedPart{PartNumber: &number, ChecksumCRC32: sum.crc32}
 	if err != nil {
 		return sent, err
 	}
 	err = w.send(ctx, func(ctx context.Context, c *s3.Client, region func(*s3.Options)) error {
 		out, err := c.UploadPart(ctx, &s3.UploadPartInput{
 			Bucket: &w.bucket, Key: &w.key, UploadId: id, PartNumber: &number,
-			Body: remote.NewUploadBody(ctx, part), ContentLength: aws.Int64(part.Size()), ContentMD5: &sum,
+			Body: remote.NewUploadBody(ctx, part), ContentLength: aws.Int64(part.Size()), ContentMD5: sum.md5, ChecksumCRC32: sum.crc32,
 		}, region)
 		if err == nil {
 			sent.ETag = out.ETag

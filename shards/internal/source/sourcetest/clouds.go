@@ -18,10 +18,11 @@ import (
 func init() {
 	azure.Chain = func() (azcore.TokenCredential, error) { panic("the test must call useChain") }
 	for _, variable := range os.Environ() {
-		if name, _, _ := strings.Cut(variable, "="); strings.HasPrefix(name, "AZURE_STORAGE_") {
+		if name, _, _ := strings.Cut(variable, "="); strings.HasPrefix(name, "AZURE_") {
 			os.Unsetenv(name)
 		}
 	}
+	os.Setenv("AZURE_CONFIG_DIR", os.DevNull)
 }
 
 // init prevents tests from contacting Google or its metadata server, and from using the user's Google credentials.
@@ -29,7 +30,7 @@ func init() {
 	gcs.Endpoint = ""
 	gcs.Metadata = func() (*oauth2.Token, error) { panic("tests must not contact the metadata server") }
 	os.Setenv("CLOUDSDK_CONFIG", os.DevNull)
-	for _, name := range []string{"GOOGLE_APPLICATION_CREDENTIALS", "GOOGLE_CLOUD_QUOTA_PROJECT", "STORAGE_EMULATOR_HOST"} {
+	for _, name := range []string{"GOOGLE_APPLICATION_CREDENTIALS", "GOOGLE_CLOUD_QUOTA_PROJECT", "GOOGLE_CLOUD_UNIVERSE_DOMAIN", "STORAGE_EMULATOR_HOST"} {
 		os.Unsetenv(name)
 	}
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 )
 
@@ -82,8 +83,24 @@ func (p Page) Deduplicate(prefix string, tracker *PageTracker) (Page, error) {
 	return kept, tracker.EndPage(p.Next)
 }
 
-// MayHaveRows reports whether o is neither empty nor a directory marker. Some programs write one-byte directory
-// markers.
+// WithPrefix returns p without the entries that do not begin with prefix. It modifies the slices of p in place.
+func (p Page) WithPrefix(prefix string) Page {
+	p.Objects = slices.DeleteFunc(p.Objects, func(o Object) bool { return !strings.HasPrefix(o.Key, prefix) })
+	p.Dirs = slices.DeleteFunc(p.Dirs, func(dir string) bool { return !strings.HasPrefix(dir, prefix) })
+	return p
+}
+
+// IsS3DirectoryBucket reports whether bucket is the name of an S3 directory bucket, as used by S3 Express One Zone, or
+// of an access point for one. AWS reserves these suffixes.
+func IsS3DirectoryBucket(bucket string) bool {
+	return strings.HasSuffix(bucket, "--x-s3") || strings.HasSuffix(bucket, "--xa-s3")
+}
+
+// MaxMarkerSize is the size in bytes of the largest directory marker whose key ends in a slash. Google's console has
+// stored this word in its markers.
+const MaxMarkerSize = int64(len("placeholder"))
+
+// MayHaveRows reports whether o is neither empty nor a directory marker.
 func (o Object) MayHaveRows() bool {
-	return o.Size > 1 || o.Size == 1 && !strings.HasSuffix(o.Key, "/")
+	return o.Size > MaxMarkerSize || o.Size > 0 && !strings.HasSuffix(o.Key, "/")
 }
