@@ -39,6 +39,35 @@ func (c *columnReader) takeIndices(n int) error {
 	return nil
 }
 
+// maxExpansion is the size in bytes that a column of a block may reach where its dictionary ends.
+const maxExpansion = 16 * format.BlockBytes
+
+// rowsBeforePlainPages returns how many of the next rows belong in the next block.
+//
+// A block's length is chosen from the size of the previous block, which says nothing about the values after a switch
+// from the dictionary to plain pages. A block that contains the switch must also expand all its indices. If either could
+// make a block large, each block ends with its page, up to and including the first plain page.
+func (c *columnReader) rowsBeforePlainPages(rows int) (int, error) {
+	hasStringDictionary := c.width == 0 && !c.isRepeated && c.dictionary.data != nil
+	if !hasStringDictionary || c.isPastDictionary {
+		return rows, nil
+	}
+	size := c.uncompressedBytes
+	if c.kept.isEnabled {
+		size += int64(rows) * int64(c.longestEntry)
+	}
+	if size <= maxExpansion {
+		return rows, nil
+	}
+	for c.page.remaining == 0 {
+		if err := c.next(); err != nil {
+			return 0, err
+		}
+	}
+	c.isPastDictionary = c.page.byteArrays != nil || c.page.decoded.offsets != nil
+	return min(rows, c.page.remaining), nil
+}
+
 // expandIndices replaces the indices of the current block with their values, and stops keeping indices. Writers switch
 // to plain pages once a dictionary has grown too large.
 func (c *columnReader) expandIndices() error {

@@ -141,6 +141,15 @@ func (f *file) read(
 		left := f.numRows(group)
 		limit := max(format.BlockBytes, len(f.leaves)<<10) // each block has a fixed overhead per column
 		for rows := min(left, 1024, max(1, int(float64(left)*float64(limit)/size))); left > 0; {
+			planned := rows
+			var err error
+			if left < f.numRows(group) { // the first block is short, and must not depend on the selection
+				rows, err = limitRows(columns, rows)
+			}
+			if err != nil {
+				yield(nil, fmt.Errorf("row group %d: %w", group, err))
+				return
+			}
 			arrays, size, err := readFields(fields, columns, rows, cores)
 			if err != nil {
 				yield(nil, fmt.Errorf("row group %d: %w", group, err))
@@ -150,9 +159,23 @@ func (f *file) read(
 				return
 			}
 			left -= rows
-			rows = min(left, 8*rows, max(1, rows*limit/max(size, rows)))
+			rows = int(min(int64(left), 8*int64(planned), max(1, int64(rows)*int64(limit)/int64(max(size, rows)))))
 		}
 	}, release
+}
+
+// limitRows returns how many of the next rows can be read as one block. See columnReader.rowsBeforePlainPages.
+func limitRows(columns []*columnReader, rows int) (int, error) {
+	for _, c := range columns {
+		err := ipcfile.Guard(func() (err error) {
+			rows, err = c.rowsBeforePlainPages(rows)
+			return err
+		})
+		if err != nil {
+			return 0, fmt.Errorf("column %q: %w", strings.Join(c.column.Path(), "."), err)
+		}
+	}
+	return rows, nil
 }
 
 // readFields decodes the given number of rows from columns, in parallel on the given number of cores. It returns one
