@@ -45,11 +45,15 @@ var maxMaps = sync.OnceValue(func() int {
 // explainMapError adds the likely cause to an ENOMEM error from mmap: too many mappings, rather than too little
 // memory.
 func explainMapError(err error) error {
-	if errors.Is(err, unix.ENOMEM) {
-		return fmt.Errorf("%w: the process may have reached its limit of %d memory mappings; "+
-			"increase vm.max_map_count (sysctl -w vm.max_map_count=1048576), or write fewer, larger shards", err, maxMaps())
+	if !errors.Is(err, unix.ENOMEM) {
+		return err
 	}
-	return err
+	var limit unix.Rlimit
+	if unix.Getrlimit(unix.RLIMIT_AS, &limit) == nil && limit.Cur != unix.RLIM_INFINITY {
+		return fmt.Errorf("%w: mapped files count toward the address space limit (ulimit -v) of %d MiB; raise that limit", err, limit.Cur>>20)
+	}
+	return fmt.Errorf("%w: the process may have reached its limit of %d memory mappings; "+
+		"increase vm.max_map_count (sysctl -w vm.max_map_count=1048576), or write fewer, larger shards", err, maxMaps())
 }
 
 // Collapse moves b, a range of a mapped file, into huge pages if the kernel supports it.

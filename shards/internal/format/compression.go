@@ -4,36 +4,29 @@ import (
 	"bufio"
 	"bytes"
 	"compress/zlib"
-	"encoding/binary"
 	"errors"
 	"io"
 	"strings"
 
 	"github.com/klauspost/compress/gzip"
-	"github.com/klauspost/compress/zstd"
 
 	"github.com/shardfeed/shardfeed/internal/base/lazy"
+	"github.com/shardfeed/shardfeed/internal/platform/memory"
 )
 
 // A decompressor wraps a reader of compressed data, and returns a reader of the uncompressed data.
 type decompressor func(io.Reader) (io.ReadCloser, error)
 
 // detectDecompressor returns the decompressor whose magic number matches head, the first 4 bytes of a file, or nil if
-// none matches.
-func detectDecompressor(head []byte) decompressor {
+// none matches. size is the size of the file.
+func detectDecompressor(head []byte, size int64) decompressor {
 	switch {
 	case IsGzip(head):
 		return newGzipReader
 	case len(head) > 1 && head[0] == 0x78 && bytes.IndexByte([]byte{0x01, 0x5e, 0x9c, 0xda}, head[1]) >= 0:
 		return zlib.NewReader
 	case isZstd(head):
-		return func(in io.Reader) (io.ReadCloser, error) {
-			z, err := zstd.NewReader(in, zstd.WithDecoderConcurrency(1), zstd.WithDecoderMaxWindow(maxWindow), zstd.WithDecoderMaxMemory(maxWindow))
-			if err != nil {
-				return nil, err
-			}
-			return &zstdReader{ReadCloser: z.IOReadCloser(), in: in}, nil
-		}
+		return func(in io.Reader) (io.ReadCloser, error) { return newZstdReader(in, size) }
 	}
 	return nil
 }
@@ -94,43 +87,6 @@ func (z *gzipReader) Close() error { return z.member.Close() }
 // IsGzip reports whether head starts with the gzip magic number.
 func IsGzip(head []byte) bool { return bytes.HasPrefix(head, []byte{0x1f, 0x8b}) }
 
-// isZstd reports whether head starts with a zstd frame. This includes the skippable frames that pzstd writes.
-func isZstd(head []byte) bool {
-	if len(head) < 4 {
-		return false
-	}
-	magic := binary.LittleEndian.Uint32(head)
-	return magic == 0xfd2fb528 || magic&^0xf == 0x184d2a50
-}
-
-// maxWindow is the largest supported zstd window. It limits the memory needed to decompress one file.
-const maxWindow = 1 << 30
-
-var errWindow = errors.New("cannot decompress the file because its zstd window is larger than 1 GiB; " +
-	"recompress it with the default settings: zstd -dc --long=31 old.zst | zstd -o new.zst")
-
-// zstdReader wraps a zstd decoder. It accepts zero padding after the last frame, and returns a more helpful error if
-// the window is too large.
-type zstdReader struct {
-	io.ReadCloser
-	in    io.Reader
-	atEOF bool // whether the trailing padding has been read
-}
-
-func (z *zstdReader) Read(b []byte) (int, error) {
-	n, err := z.ReadCloser.Read(b)
-	if errors.Is(err, zstd.ErrMagicMismatch) && z.in != nil {
-		z.atEOF, z.in = isPadding(z.in), nil
-	}
-	if z.atEOF {
-		return n, io.EOF
-	}
-	if errors.Is(err, zstd.ErrWindowSizeExceeded) || errors.Is(err, zstd.ErrDecoderSizeExceeded) {
-		err = errWindow
-	}
-	return n, err
-}
-
 // isMagicAmbiguous reports whether the compression magic number in head could be a coincidence, so that a trial
 // decompression is needed. For example, text that starts with "x^" looks like zlib data.
 func isMagicAmbiguous(name string, head []byte) bool {
@@ -149,13 +105,16 @@ const trialBytes = 256 << 10
 func (d decompressor) accepts(start []byte) bool {
 	z, err := d(bytes.NewReader(start))
 	if err != nil {
-		return false
+		return errors.Is(err, memory.ErrInsufficient)
 	}
 	defer z.Close()
 	n, err := io.Copy(io.Discard, io.LimitReader(z, trialBytes/4))
 	// Accept compressed data that is truncated or corrupt, so that reading it reports an error.
 	isTruncated := n >= 1024 && errors.Is(err, io.ErrUnexpectedEOF)
 	isCorrupt := n >= 64 && errors.Is(err, gzip.ErrChecksum)
+	if errors.Is(err, memory.ErrInsufficient) { // the header is valid, and the data must not be read as if it were uncompressed
+		return true
+	}
 	return err == nil || isTruncated || isCorrupt
 }
 

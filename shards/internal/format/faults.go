@@ -5,6 +5,8 @@ import (
 	"errors"
 	"slices"
 	"strings"
+
+	"github.com/shardfeed/shardfeed/internal/platform/memory"
 )
 
 // ColumnErrors maps the name of each column that contains an unreadable value to its first error. The error is
@@ -15,7 +17,7 @@ type ColumnErrors map[string]error
 // It returns err instead if the error affects more than one column, if reading the part again would avoid it, or if
 // mode skips bad rows.
 func (f ColumnErrors) Add(mode Mode, rows *Rows, column string, err error) error {
-	if err == nil || mode.Skip != nil {
+	if err == nil || mode.Skip != nil || errors.Is(err, memory.ErrInsufficient) {
 		return err
 	}
 	needsReread := errors.Is(err, ErrAgain) || errors.Is(err, ErrIrregular) || errors.Is(err, ErrInColumn)

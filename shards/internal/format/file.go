@@ -47,7 +47,7 @@ func (f *File) openWithKnownSize(ctx context.Context) (io.ReadCloser, error) {
 		return nil, errors.Join(err, raw.Close())
 	}
 	s := &sequentialReader{Reader: in, closeFuncs: []func() error{raw.Close}}
-	if detectDecompressor(head) == nil {
+	if detectDecompressor(head, f.Size) == nil {
 		s.file, _ = raw.(io.Seeker)
 		return s, nil
 	}
@@ -71,7 +71,7 @@ func (f *File) decompress(s *sequentialReader, verify bool) error {
 	if err != nil && !errors.Is(err, io.EOF) {
 		return f.Err(ExplainEOF(err))
 	}
-	decompress := detectDecompressor(head)
+	decompress := detectDecompressor(head, f.Size)
 	if decompress == nil {
 		return nil
 	}
@@ -105,7 +105,7 @@ func (f *File) HasTruncatedCompression(ctx context.Context) bool {
 	defer raw.Close()
 	in := bufio.NewReader(raw)
 	head, _ := in.Peek(4) // likewise
-	decompress := detectDecompressor(head)
+	decompress := detectDecompressor(head, f.Size)
 	if decompress == nil {
 		return false
 	}
@@ -159,7 +159,7 @@ func (f *File) Open(ctx context.Context) (source.Reader, int64, error) {
 	case errors.Is(err, source.ErrDecompressed): // OpenSequential handles this case
 	case err != nil && !errors.Is(err, io.EOF):
 		return nil, 0, errors.Join(err, r.Close())
-	case detectDecompressor(head[:n]) == nil:
+	case detectDecompressor(head[:n], f.Size) == nil:
 		return r, f.Size, nil
 	}
 	if err := r.Close(); err != nil {

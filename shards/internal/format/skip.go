@@ -3,13 +3,15 @@ package format
 import (
 	"context"
 	"errors"
+
+	"github.com/shardfeed/shardfeed/internal/platform/memory"
 )
 
 // Skip discards the current row, which failed with err, and returns nil. It returns an error instead if mode does not
 // allow skipping the row. err must come from Err or ErrAt.
 func (r *Rows) Skip(ctx context.Context, mode Mode, err error) error {
 	row, ok := errors.AsType[*RowError](err)
-	if mode.Skip == nil || !ok {
+	if mode.Skip == nil || !ok || errors.Is(err, memory.ErrInsufficient) {
 		return err
 	}
 	if errors.Is(err, ErrType) || errors.Is(err, ErrRestOfFile) || errors.Is(err, ErrDoubt) { // skipping the row would not help

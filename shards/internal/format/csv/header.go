@@ -250,6 +250,9 @@ func (t *rowReader) readHeader(ctx context.Context) error {
 	if err != nil {
 		return &format.RowError{File: t.File.Name, Row: 0, Err: fmt.Errorf("line %d: %w", t.Line, err)}
 	}
+	if err := format.CheckColumnMemory(len(s.fields), t.csv.set.mode); err != nil {
+		return t.File.Err(err)
+	}
 	t.firstLine = string(bytes.Join(s.fields, newline))
 	t.doubtTokenGroups()
 	header := t.repeatsCardNames(s.fields) || t.isHeader(s.fields)

@@ -1,11 +1,43 @@
 package json
 
 import (
+	"bytes"
 	"errors"
+	"fmt"
 	"slices"
 
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/shards/internal/format"
 )
+
+// prepareForArray returns an error if there is not enough memory for the numbers of the JSON array at the current
+// position. A number takes 8 bytes, which can be four times its text. It also allocates the buffer for a long array,
+// because growing it gradually would leave several copies behind.
+func (o *Decoder) prepareForArray() error {
+	if len(o.text) < format.BlockBytes {
+		return nil
+	}
+	list := o.text[o.pos:]
+	list = list[:max(0, valueLength(list))]
+	if bytes.IndexByte(list, '"') >= 0 {
+		return nil // the array is kept as text
+	}
+	const checkInterval = format.BlockBytes / 8
+	n, before := bytes.Count(list, []byte(","))+1, o.rowNumbers
+	o.rowNumbers += n
+	if o.rowNumbers/checkInterval == before/checkInterval {
+		return nil
+	}
+	if err := format.CheckRowMemory(8 * int64(o.rowNumbers)); err != nil {
+		return fmt.Errorf("cannot read lists of %d numbers in one row: %w", o.rowNumbers, err)
+	}
+	if bytes.IndexByte(list, '.') >= 0 {
+		o.floats = slices.Grow(o.floats[:0], n)
+	} else {
+		o.ints = slices.Grow(o.ints[:0], n)
+	}
+	return nil
+}
 
 // readNumericArray parses a JSON array of numbers, which may be nested but must be rectangular, into a one-row
 // column. It returns false for any other array. The column is valid only until the next call.

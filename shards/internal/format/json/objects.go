@@ -27,6 +27,7 @@ type Decoder struct {
 	line       int  // the line of the file on which the current text starts, or 0 if unknown
 	numObjects int  // the number of objects read so far
 	numMembers int  // the number of members created so far
+	rowNumbers int  // the number of array items in the current text, if that text is long
 	isPartial  bool // whether other Decoders handle the file's earlier rows
 
 	wanted    format.Wanted       // the columns for which an empty object causes a warning
@@ -98,7 +99,7 @@ func NewDecoder(ctx context.Context, mode format.Mode, rows *format.Rows) *Decod
 
 // decodeRow sets the columns of the current row from text, which must contain exactly one JSON object.
 func (o *Decoder) decodeRow(text []byte) error {
-	o.text, o.pos = text, 0
+	o.text, o.pos, o.rowNumbers = text, 0, 0
 	if o.peek() != '{' {
 		return o.syntaxError("an object")
 	}
@@ -114,7 +115,7 @@ func (o *Decoder) decodeRow(text []byte) error {
 // SetMember decodes the JSON value text into the named column of the current row. An object is flattened into one
 // column per member.
 func (o *Decoder) SetMember(column string, text []byte) error {
-	o.text, o.pos = text, 0
+	o.text, o.pos, o.rowNumbers = text, 0, 0
 	if o.inferrer != nil {
 		return o.inferrer.add(o, column)
 	}
@@ -289,6 +290,9 @@ func (o *Decoder) decodeLeaf(m *member, c byte, depth int) error {
 		}
 		return o.setColumn(m, c == 't')
 	case '[':
+		if err := o.prepareForArray(); err != nil {
+			return err
+		}
 		begin := o.pos
 		list, ok := o.readNumericArray()
 		if !ok {

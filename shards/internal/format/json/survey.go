@@ -10,6 +10,7 @@ import (
 	"sync"
 
 	"github.com/shardfeed/shardfeed/internal/base/parallel"
+	"github.com/shardfeed/shardfeed/internal/platform/memory"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 )
 
@@ -60,7 +61,7 @@ func NewPlan(ctx context.Context, f *format.Format, set format.Set, columns []st
 		for errors.Is(errs[i], format.ErrAgain) && ctx.Err() == nil {
 			errs[i] = parts[i].Read(ctx, func([]format.Column) error { return nil })
 		}
-		if errors.Is(errs[i], errTooManyKeys) {
+		if errors.Is(errs[i], errTooManyKeys) || errors.Is(errs[i], memory.ErrInsufficient) {
 			return errs[i]
 		}
 		return nil
@@ -190,6 +191,9 @@ func (u *schemaNode) addLeaf(o *Decoder, kind byte) (err error) {
 	case kind == '0':
 		_, _, _, err = o.readNumber()
 	default:
+		if err := o.prepareForArray(); err != nil {
+			return err
+		}
 		list, ok := o.readNumericArray()
 		hasShape := ok && list.Shape[0] != 0
 		shapeDiffers := hasShape && u.shape != nil && !slices.Equal(u.shape, list.Shape)

@@ -49,6 +49,11 @@ func open(ctx context.Context, in *format.File, set *format.Set) ([]format.Part,
 	} else if len(footer.fields) == 0 {
 		return nil, in.Err(errors.New("the file has no columns"))
 	}
+	if len(set.Wanted) == 0 {
+		if err := format.CheckColumnMemory(len(footer.leaves), set.Mode); err != nil {
+			return nil, in.Err(err)
+		}
+	}
 	t := arrowfile.File{File: in, Set: set, Wanted: set.Wanted, Whole: set.Mode.Whole, ImageNames: set.ImageNames, Cost: footer.cost}
 	t.Read = func(ctx context.Context, part int, chosen ipcfile.FieldMask, use func(arrays []arrow.Array, row int) error) (err error) {
 		ctx, cancel := context.WithCancel(ctx)

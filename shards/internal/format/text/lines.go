@@ -11,6 +11,7 @@ import (
 
 	"golang.org/x/text/encoding"
 
+	"github.com/shardfeed/shardfeed/internal/platform/memory"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 )
 
@@ -78,8 +79,14 @@ func (l *Lines) Fill() error {
 			l.File.Name, l.NextLine, MaxLine)
 	}
 	if len(l.Text) > len(l.buf)/2 {
+		done, err := memory.Reserve(5*int64(len(l.buf))/2, 0) // Grow rounds the size up
+		if err != nil {
+			return l.File.Err(fmt.Errorf("line %d: cannot read the row beyond its first %d bytes: %w, or check for a missing closing quote",
+				l.NextLine, len(l.Text), err))
+		}
 		l.buf = slices.Grow(l.buf[:0], 2*len(l.buf))
 		l.buf = l.buf[:cap(l.buf)]
+		done()
 	}
 	n := copy(l.buf, l.Text)
 	for n < len(l.buf) && !l.EOF {
@@ -119,6 +126,17 @@ func (l *Lines) Record(ctx context.Context, end func(text []byte) int) ([]byte, 
 	l.Line = l.NextLine
 	l.NextLine += bytes.Count(r, newline)
 	return r, nil
+}
+
+// checkMemory returns an error if there is not enough memory to decode the most recent record.
+func (l *Lines) checkMemory(record []byte) error {
+	if len(record) < format.BlockBytes {
+		return nil
+	}
+	if err := format.CheckRowMemory(int64(len(record))); err != nil {
+		return l.File.Err(fmt.Errorf("line %d: cannot read a row of %d bytes: %w", l.Line, len(record), err))
+	}
+	return nil
 }
 
 // NextNonBlank returns the next line that isn't blank.

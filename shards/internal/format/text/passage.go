@@ -43,6 +43,9 @@ func (l *Lines) Segments(next func(context.Context) ([]byte, error)) func(contex
 			} else if err != nil {
 				return nil, err
 			}
+			if err := l.checkMemory(text); err != nil {
+				return nil, err
+			}
 			p.Text = append(p.Text, text...)
 			p.Ends, p.Lines = append(p.Ends, len(p.Text)), append(p.Lines, l.Line)
 			if l.AppendRecords != nil && len(p.Text) < segmentBytes {

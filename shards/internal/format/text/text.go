@@ -56,6 +56,9 @@ func readLines(ctx context.Context, in *format.File, mode format.Mode, write fun
 		} else if err != nil {
 			return err
 		}
+		if err := l.checkMemory(text); err != nil {
+			return err
+		}
 		for line := range bytes.SplitSeq(bytes.TrimSuffix(bytes.TrimSuffix(text, newline), []byte("\r")), []byte("\r")) {
 			if !utf8.Valid(line) {
 				err = rows.Skip(ctx, mode, rows.ErrAt(l.Line, encodingError(text)))
