@@ -79,5 +79,6 @@
 //
 // Byte-range locks require Linux. On other systems, or if the file cannot be opened, each process keeps a private
 // ledger in memory, and cannot ask the others for space. An account then also pins its entry's CACHEDIR.TAG
-// (pin.go). On Windows, mapped files protect their chunk, because they cannot be deleted.
+// (pin.go). On Windows, mapped files protect their chunk, because they cannot be deleted. Until these pins exist,
+// [ProtectEntry] and [ProtectChunk] stand in for the records and claims of a shared ledger (protect.go).
 package cachedir

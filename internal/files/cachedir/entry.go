@@ -37,7 +37,7 @@ const (
 // Eviction removes only files that match these layouts. Add every new kind of file here.
 var (
 	chunkLayout   = owned.Match(chunkFiles)
-	decodedLayout = owned.Match(entryFiles + `|\d{5,}(-\d+)?/|lock-(scan|\d{5,}(-\d+)?)/(\.lock)?|(` + chunkDirs + `)/(` + chunkFiles + `)?`)
+	decodedLayout = owned.Match(entryFiles + `|\d{5,}(-\d+)?/(claim)?|lock-(scan|\d{5,}(-\d+)?)/(\.lock)?|(` + chunkDirs + `)/(` + chunkFiles + `)?`)
 	headersLayout = owned.Match(entryFiles + `|[0-9a-f]+\.head`)
 	copyLayout    = owned.Match(entryFiles + `|((data|\.data\.tmp-\w{8})/)?(\.lock|` + copyFiles + `)?`)
 )
@@ -155,6 +155,10 @@ func (e Entry) Remove() error {
 			return fmt.Errorf("cannot remove %s while it is in use; close the Loader that reads it first", e.Dir)
 		}
 	}
+	return e.removeFiles()
+}
+
+func (e Entry) removeFiles() error {
 	c := e.list(e.Dir)
 	for _, proof := range []string{metadataName, tagName} { // delete the identifying files last, in case this process is killed
 		proof = slashpath.Join(e.Dir, proof)
@@ -168,7 +172,7 @@ func (e Entry) Remove() error {
 // Retire removes the obsolete cache entry in dir, unless an account has it open.
 func (a *Account) Retire(dir string) {
 	a.update(func(l *ledger) {
-		if e, ok := readEntry(dir); ok && !l.inUse(dir) && e.Remove() == nil {
+		if _, ok := l.removeEntry(dir); ok {
 			l.Counted = false
 		}
 	})

@@ -1,6 +1,8 @@
 package cachedir
 
 import (
+	"errors"
+	"io/fs"
 	"os"
 	"path/filepath"
 	"slices"
@@ -116,7 +118,7 @@ func (l *ledger) scanEntry(e Entry) (bytes int64) {
 // removeAbandoned removes a chunk's temporary directory if its writer was killed, that is, if its lock file exists
 // but is not locked. See atomicdir.Dir.
 func removeAbandoned(dir string) {
-	release, err := filelock.TryLockExisting(slashpath.Join(dir, lockFile), filelock.Exclusive)
+	release, err := lockCurrentFile(slashpath.Join(dir, lockFile), filelock.Exclusive)
 	defer release()
 	if err == nil {
 		_ = chunkLayout.List(dir).Remove() // on failure, the next scan retries
@@ -160,14 +162,34 @@ func (l *ledger) evictEntry(mayEvict func(Entry) bool) bool {
 		}
 		dir := l.candidates.entries[i].Dir
 		l.candidates.entries = slices.Delete(l.candidates.entries, i, i+1)
-		if l.inUse(dir) {
-			continue
-		}
-		if e, ok := readEntry(dir); ok && e.Remove() == nil {
-			l.Used -= e.Bytes
+		if bytes, ok := l.removeEntry(dir); ok {
+			l.Used -= bytes
 			return true
 		}
 	}
+}
+
+// removeEntry deletes the cache entry in dir unless it is in use. It returns the entry's size, and whether it was
+// deleted. The caller must hold the ledger lock.
+func (l *ledger) removeEntry(dir string) (bytes int64, ok bool) {
+	if l.inUse(dir) {
+		return 0, false
+	}
+	e, ok := readEntry(dir)
+	if !ok {
+		return 0, false
+	}
+	tag := slashpath.Join(dir, tagName)
+	if !portable.Enabled() || !pinsAreLocks || !slices.Contains(e.files, tag) {
+		return e.Bytes, e.Remove() == nil
+	}
+	// The lock is held until the files are gone, so that no process can pin an entry that is half removed.
+	release, err := lockCurrentFile(tag, filelock.Exclusive)
+	defer release()
+	if err == filelock.ErrBusy || errors.Is(err, fs.ErrNotExist) {
+		return 0, false
+	}
+	return e.Bytes, e.removeFiles() == nil
 }
 
 // evictChunk removes the oldest unused chunk whose directory is not a key in keep. It reports whether it removed one.
@@ -191,6 +213,11 @@ func (l *ledger) evictChunk(keep map[string]int64) bool {
 func (l *ledger) removeChunk(entryKey int64, dir string) bool {
 	keepsWhole := func(s *accountRecord) bool { return s.Entry == entryKey && s.Whole > 0 }
 	if l.anyRecord(keepsWhole) || l.isClaimed(dir) {
+		return false
+	}
+	allowClaims, claimed := blockClaims(dir)
+	defer allowClaims()
+	if claimed {
 		return false
 	}
 	release, pinned := blockPins(pinFile(dir))

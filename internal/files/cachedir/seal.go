@@ -219,19 +219,12 @@ func (s *seal) addStamp(f *os.File) {
 // flockWithTimeout locks the named file until release is called. After timeout it returns without the lock and
 // without an error, because the process holding the lock may be suspended.
 func flockWithTimeout(ctx context.Context, name string, timeout time.Duration) (release func(), err error) {
-	began := time.Now()
-	for {
-		release, busy := tryFlock(name, filelock.Exclusive)
-		if !busy || time.Since(began) > timeout {
-			return release, nil
-		}
+	release, err = retryWhileBusy(ctx, timeout, func() (func(), error) { return filelock.TryLockExisting(name, filelock.Exclusive) })
+	if err != nil && ctx.Err() != nil {
 		release()
-		select {
-		case <-ctx.Done():
-			return nil, context.Cause(ctx)
-		case <-time.After(time.Millisecond + time.Since(began)/16):
-		}
+		return nil, context.Cause(ctx)
 	}
+	return release, nil
 }
 
 // verify reads every file listed in the seal, and returns an error if a checksum does not match.

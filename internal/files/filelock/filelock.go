@@ -27,10 +27,13 @@ func TryLock(f *os.File, mode Mode) error { return tryLock(f, mode) }
 // optionally with os.O_CREATE. NFS grants an exclusive lock only with os.O_RDWR.
 func Open(name string, flag int) (*os.File, error) { return open(name, flag) }
 
-// TryLockExisting opens the named file and locks it without waiting, until release is called. It does not follow a
-// symbolic link or wait for a named pipe. release is never nil.
+// OpenExisting opens the named file, so that it can be locked in the given mode. It does not follow a symbolic link or
+// wait for a named pipe.
+func OpenExisting(name string, mode Mode) (*os.File, error) { return open(name, existingFlag(mode)) }
+
+// TryLockExisting calls OpenExisting, and locks the file without waiting, until release is called. release is never nil.
 func TryLockExisting(name string, mode Mode) (release func(), err error) {
-	f, err := open(name, existingFlag(mode))
+	f, err := OpenExisting(name, mode)
 	if err != nil {
 		return func() {}, err
 	}

@@ -50,7 +50,7 @@
 //
 // Package residency loads a chunk by calling store.Load (store.go), which verifies the chunk's checksums, unless its
 // files were verified since the last reboot and are unchanged. A missing or corrupt chunk is decoded under a lock, so
-// that ranks share the work. Load then maps the chunk, and pins it against eviction by other processes until the
-// mapping is closed. A chunk that is decoded again must have the row count and schema that the scan found. A
+// that ranks share the work. Load then maps the chunk. Other processes cannot evict it from the start of Load until
+// the mapping is closed. A chunk that is decoded again must have the row count and schema that the scan found. A
 // difference is an error, because it would renumber the rows.
 package cache

@@ -23,7 +23,7 @@ import (
 
 // OpenIndex is like Open, but takes the file list, schema and row counts from index x instead of scanning the files.
 func OpenIndex(ctx context.Context, path string, x *index.Index, opts Options) (mapped.Reader, error) {
-	return retryIfEvicted(func() (mapped.Reader, error) {
+	return openProtected(opts, func(opts Options) (mapped.Reader, error) {
 		d, err := newIndexedDataset(ctx, path, x, opts)
 		if err != nil {
 			return nil, err

@@ -45,6 +45,7 @@ type Options struct {
 
 	downloads *filecopy.Entry // local copies of remote files, or nil
 	indexScan *indexScan      // nil unless an index is being built
+	afterOpen func(func())    // defers a call until the table is open; set by openProtected
 	mode      format.Mode     // set by newDataset, except for mode.Skip
 }
 
@@ -69,34 +70,26 @@ var MaxEagerBytes = int64(256 << 20)
 // Open opens a dataset that has to be decoded into the cache. It returns a *Lazy if chunks are decoded or evicted on
 // demand.
 func Open(ctx context.Context, path string, f *format.Format, files []source.File, opts Options) (mapped.Reader, error) {
-	return retryIfEvicted(func() (mapped.Reader, error) { return openFiles(ctx, path, f, files, opts) })
+	return openProtected(opts, func(opts Options) (mapped.Reader, error) { return openFiles(ctx, path, f, files, opts) })
 }
 
-// evictedError indicates that a cache entry was removed before the table being opened could protect it.
-type evictedError struct {
-	dir         string       // the entry
-	size        int64        // Options.Size
-	createEntry func() error // creates dir again
-}
+// errEntryDeleted indicates that a cache entry was deleted while its table was being opened.
+var errEntryDeleted = errors.New("the cache entry was deleted while the dataset was being opened; " +
+	"don't clear the cache while a program is starting, or give that program its own SHARDFEED_CACHE")
 
-func (evictedError) Error() string {
-	return "the cache entry was removed by another process; increase SHARDFEED_CACHE_SIZE, or give each process its own SHARDFEED_CACHE"
-}
-
-// retryIfEvicted calls open again if the entry was evicted, and protects the entry meanwhile. Otherwise sources that are
-// opened in parallel could keep evicting each other's entries from a small cache.
-func retryIfEvicted(open func() (mapped.Reader, error)) (r mapped.Reader, err error) {
-	for range 3 {
-		r, err = open()
-		evicted, ok := errors.AsType[evictedError](err)
-		if !ok {
-			break
+// openProtected calls open, and protects every entry that open loads from eviction until it returns. By then, the
+// table protects its own entry. The user may still delete an entry, so open is then called again.
+func openProtected(opts Options, open func(Options) (mapped.Reader, error)) (r mapped.Reader, err error) {
+	var releases []func()
+	defer func() {
+		for _, release := range releases {
+			release()
 		}
-		// On macOS and Windows, an account can protect only an entry that exists. If the entry cannot be created, the
-		// next attempt reports why.
-		_ = evicted.createEntry()
-		if account, err := cachedir.OpenAccount(evicted.dir, evicted.size); err == nil { // the next attempt reports the error
-			defer account.Close()
+	}()
+	opts.afterOpen = func(release func()) { releases = append(releases, release) }
+	for range 3 {
+		if r, err = open(opts); !errors.Is(err, errEntryDeleted) {
+			break
 		}
 	}
 	return r, err
@@ -153,7 +146,7 @@ func (d *dataset) shouldDecodeEagerly(types []format.Column) bool {
 func (d *dataset) openTable(ctx context.Context, opts Options) (_ mapped.Reader, err error) {
 	defer func() {
 		if errors.Is(err, fs.ErrNotExist) && !cachedir.Exists(d.columnsDir()) {
-			err = fmt.Errorf("%w: %w", err, evictedError{d.dir, opts.Size, d.createEntry})
+			err = fmt.Errorf("%w: %w", err, errEntryDeleted)
 		}
 	}()
 	d.warn(d.meta.Warnings)

@@ -1,36 +1,26 @@
 package cache
 
 import (
-	"errors"
-	"path/filepath"
+	"fmt"
 	"testing"
 
-	"github.com/shardfeed/shardfeed/internal/files/cachedir"
-	"github.com/shardfeed/shardfeed/internal/files/filelock"
-	"github.com/shardfeed/shardfeed/internal/platform/portable"
-	"github.com/shardfeed/shardfeed/internal/testsupport/needs"
 	"github.com/shardfeed/shardfeed/shards/internal/mapped"
 )
 
-// Without a shared ledger, only a lock on the entry's tag tells other processes that they must not evict it again.
-func TestEvictedEntryIsPinnedWhileItIsOpenedAgain(t *testing.T) {
-	needs.Unix(t, "pins that are locks")
-	t.Setenv(portable.Variable, "1")
-	dir := filepath.ToSlash(filepath.Join(t.TempDir(), "csv-0000000000000000"))
-	createEntry := func() error { return cachedir.Record(dir, "data.csv", "", nil) }
-	attempts := 0
-	_, err := retryIfEvicted(func() (mapped.Reader, error) {
+// Opening is repeated if the user deletes the entry, and what it has protected is released only afterwards.
+func TestOpenIsRepeatedIfEntryIsDeleted(t *testing.T) {
+	attempts, released := 0, 0
+	_, err := openProtected(Options{}, func(opts Options) (mapped.Reader, error) {
+		opts.afterOpen(func() { released++ })
+		if released > 0 {
+			t.Error("an entry was released before the table was open")
+		}
 		if attempts++; attempts == 1 {
-			return nil, evictedError{dir: dir, createEntry: createEntry}
+			return nil, fmt.Errorf("columns.json: %w", errEntryDeleted)
 		}
-		if err := createEntry(); err != nil {
-			return nil, err
-		}
-		release, err := filelock.TryLockExisting(filepath.Join(dir, "CACHEDIR.TAG"), filelock.Exclusive)
-		release()
-		return nil, err
+		return nil, nil
 	})
-	if !errors.Is(err, filelock.ErrBusy) {
-		t.Errorf("locking the tag during the second attempt returned %v, want ErrBusy", err)
+	if err != nil || attempts != 2 || released != 2 {
+		t.Errorf("got error %v after %d attempts and %d releases, want no error after 2 of each", err, attempts, released)
 	}
 }
