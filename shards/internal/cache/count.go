@@ -10,7 +10,9 @@ import (
 	"syscall"
 
 	"github.com/shardfeed/shardfeed/internal/base/fault"
+	"github.com/shardfeed/shardfeed/internal/base/parallel"
 	"github.com/shardfeed/shardfeed/internal/files/cachedir"
+	"github.com/shardfeed/shardfeed/internal/files/inflight"
 	"github.com/shardfeed/shardfeed/internal/waiting/timing"
 	"github.com/shardfeed/shardfeed/shards/internal/decode"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
@@ -25,8 +27,10 @@ type chunkCount struct {
 	Columns string  // scan log key of the chunk's schema
 	Bad     int     `json:",omitempty"` // number of bad rows skipped
 	Nested  bool    `json:",omitempty"` // whether a JSON object or null was seen; see format.Mode.Nested
-	// PartColumns holds the scan log key of each part's schema. It is nil if all parts have the same schema.
-	PartColumns []string `json:",omitempty"`
+	// PartSchemas holds the schema of each part, as indexes into the list of columns whose scan log key is PartTypes. It
+	// is nil if all parts have the same schema.
+	PartSchemas [][]int `json:",omitempty"`
+	PartTypes   string  `json:",omitempty"`
 	// Warnings holds the warnings that are repeated whenever the dataset is opened, even if this chunk is never loaded.
 	Warnings []string `json:",omitempty"`
 	// SplitKeys holds the results of format.Part.SplitKeys.
@@ -219,7 +223,11 @@ func (s *scan) countInto(ctx context.Context, i int, dir string, rows *atomic.In
 		d.NewBytes = 0
 	}
 	var partSchemas [][]format.Column
-	part := parts.Join(onPartDone, func(columns [][]format.Column) { partSchemas = columns })
+	concurrency := 2 // each open file has its own buffers, and other chunks are being read too
+	if s.isRemote() || inflight.FromContext(ctx).Slow() {
+		concurrency = parallel.Requests
+	}
+	part := parts.Join(concurrency, onPartDone, func(columns [][]format.Column) { partSchemas = columns })
 	var bad sync.Map
 	ctx = format.WithSkipObserver(ctx, func(row *format.RowError) { bad.Store(row.Error(), true) })
 	if err := d.Run(ctx, part, rows); err != nil {
@@ -231,7 +239,7 @@ func (s *scan) countInto(ctx context.Context, i int, dir string, rows *atomic.In
 	c.Shards, c.Nested = d.Shards, s.sawNested.Load()
 	c.Warnings = format.NeededAtOpen(d.Warnings)
 	c.SplitKeys = parts.SplitKeys()
-	if c.PartColumns, err = s.putPartColumns(partSchemas); err != nil {
+	if err := s.putPartSchemas(c, partSchemas); err != nil {
 		return nil, err
 	}
 	c.Columns, err = s.log.PutColumns(d.FinalTypes)

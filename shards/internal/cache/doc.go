@@ -24,7 +24,7 @@
 // others wait (load.go, scan.go):
 //
 //  1. It asks the format for the parts (list.go).
-//  2. It joins small adjacent parts into chunks (join.go).
+//  2. It joins small adjacent parts into chunks (join.go, smallchunks.go).
 //  3. It reads the chunks whose row count or schema is not stored in the files, as with CSV, and caches their decoded
 //     rows if there is enough disk space (count.go).
 //  4. It merges the column types, sets the shard boundaries, and writes about.json.

@@ -113,9 +113,26 @@ func (d *dataset) partAddresses() []partAddress {
 func (d *dataset) setChunksFromIndex() {
 	m := d.view.Parts
 	addresses := d.partAddresses()
-	shards := d.view.Shards
 	estimateBytes := decode.Estimator(format.FromStored(d.view.Columns), d.wanted)
-	d.meta.Chunks = make([]chunkInfo, 0, len(m.Rows))
+	ranges := d.mergeIndexedRanges(d.joinIndexedParts())
+	d.meta.Chunks = make([]chunkInfo, len(ranges))
+	for i, r := range ranges {
+		rows := sum(m.Rows[r.first:r.end])
+		p := newChunk(d.groupName(m.Groups[r.first]), r)
+		p.First = addresses[r.first]
+		p.Last = addresses[r.end-1]
+		p.Rows[0] = rows
+		p.Bytes = estimateBytes(rows, sum(m.Bytes[r.first:r.end]))
+		if d.folder != nil {
+			p.Bytes = min(p.Bytes, 256*int64(rows))
+		}
+		d.meta.Chunks[i] = p
+	}
+}
+
+// joinIndexedParts groups the tiny parts of each shard into ranges, and on a bucket mount the parts of each file.
+func (d *dataset) joinIndexedParts() (ranges []partRange) {
+	m, shards := d.view.Parts, d.view.Shards
 	joinsParts := d.shouldJoinParts(len(m.Rows), d.meta.Bytes)
 	rowsLeft := 0 // rows remaining in the current shard
 	for r := (partRange{}); r.first < len(m.Rows); r.first = r.end {
@@ -132,16 +149,9 @@ func (d *dataset) setChunksFromIndex() {
 		for r.end++; r.end < len(m.Rows) && fits(r.end); r.end++ {
 			rows, bytes = rows+m.Rows[r.end], bytes+m.Bytes[r.end]
 		}
-		p := newChunk(d.groupName(m.Groups[r.first]), r)
-		p.First = addresses[r.first]
-		p.Last = addresses[r.end-1]
-		p.Rows[0] = rows
-		p.Bytes = estimateBytes(rows, bytes)
-		if d.folder != nil {
-			p.Bytes = min(p.Bytes, 256*int64(rows))
-		}
-		d.meta.Chunks, rowsLeft = append(d.meta.Chunks, p), rowsLeft-rows
+		ranges, rowsLeft = append(ranges, r), rowsLeft-rows
 	}
+	return ranges
 }
 
 // runFromIndex fills in the schema and metadata from the index instead of scanning the files. It reads rows only to

@@ -30,7 +30,7 @@ func joinSmallParts(parts []listedPart, presetLen func(first int) int) (joined [
 			if refersToFile || size+p.Bytes > limit {
 				return false
 			}
-			return (first.Rows < 0) == (p.Rows < 0) && slices.EqualFunc(first.Columns, p.Columns, sameFileType)
+			return haveSameLayout(first, p)
 		}
 		r.end += presetLen(r.first)
 		if r.end == r.first {
@@ -41,6 +41,11 @@ func joinSmallParts(parts []listedPart, presetLen func(first int) int) (joined [
 		joined = append(joined, r)
 	}
 	return joined
+}
+
+// haveSameLayout reports whether parts a and b declare the same columns, and either both or neither declare a row count.
+func haveSameLayout(a, b *listedPart) bool {
+	return (a.Rows < 0) == (b.Rows < 0) && slices.EqualFunc(a.Columns, b.Columns, sameFileType)
 }
 
 // sameFileType reports whether columns a and b have the same name and type, ignoring time units that appear only in

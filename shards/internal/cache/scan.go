@@ -107,13 +107,16 @@ func (s *scan) run(ctx context.Context) (err error) {
 	if !needsCounting && s.shouldJoinParts(len(s.parts), totalPartBytes(s.parts)) {
 		joined = s.sameFileJoinCount
 	}
-	err = s.countChunks(ctx, joinSmallParts(s.parts, joined))
+	err = s.countChunks(ctx, s.mergeBeforeCounting(ctx, joinSmallParts(s.parts, joined)))
 	if err == nil && !s.setShards(shards) {
 		if err = s.countChunks(ctx, shards); err == nil {
 			s.setShards(shards)
 		}
 	}
 	if err != nil {
+		return err
+	}
+	if err := s.mergeAfterCounting(ctx); err != nil {
 		return err
 	}
 	if err := s.widenTypes(ctx); err != nil {

@@ -2,6 +2,7 @@ package cache
 
 import (
 	"fmt"
+	"reflect"
 	"slices"
 
 	"github.com/shardfeed/shardfeed/shards/internal/decode"
@@ -13,17 +14,24 @@ import (
 func (s *scan) partSchemas(yield func(string, []format.Column) bool) {
 	for i, r := range s.ranges {
 		c := s.counts[i]
+		var partTypes []format.Column
+		if c != nil && c.PartSchemas != nil {
+			partTypes, _ = s.log.GetColumns(c.PartTypes) // the log has this record, because it precedes c's
+		}
 		for k, p := range s.parts[r.first:r.end] {
 			var columns []format.Column
 			switch {
 			case c == nil:
 				columns = p.Columns
-			case c.PartColumns != nil:
-				columns, _ = s.log.GetColumns(c.PartColumns[k]) // the log has this record, because it precedes c's
-			case c.Rows[k] > 0:
-				columns = c.types
-			default:
+			case c.Rows[k] == 0:
 				continue
+			case partTypes != nil:
+				columns = make([]format.Column, len(c.PartSchemas[k]))
+				for n, at := range c.PartSchemas[k] {
+					columns[n] = partTypes[at]
+				}
+			default:
+				columns = c.types
 			}
 			if !yield(p.Name, columns) {
 				return
@@ -68,19 +76,27 @@ func (d *dataset) checkDoubts() error {
 	return nil
 }
 
-// putPartColumns stores the schema of each part of a chunk in the scan log, and returns their keys. It returns nil if
-// all parts have the same schema.
-func (s *scan) putPartColumns(partSchemas [][]format.Column) ([]string, error) {
+// putPartSchemas records the schema of each part of a chunk in c and the scan log, unless all parts have the same one.
+// Each distinct column is stored once, because the schema of a small file can be larger than its rows.
+func (s *scan) putPartSchemas(c *chunkCount, partSchemas [][]format.Column) (err error) {
 	if !slices.ContainsFunc(partSchemas, func(columns []format.Column) bool { return !decode.SameTypes(columns, partSchemas[0]) }) {
-		return nil, nil
+		return nil
 	}
-	keys := make([]string, len(partSchemas))
+	var distinct []format.Stored
+	indexesByName := map[string][]int{}
+	c.PartSchemas = make([][]int, len(partSchemas))
 	for k, columns := range partSchemas {
-		key, err := s.log.PutColumns(columns)
-		if err != nil {
-			return nil, err
+		for _, column := range format.ToStored(columns) {
+			column.Keys = nil // the order of JSON keys matters only for the chunk as a whole
+			known := indexesByName[column.Name]
+			n := slices.IndexFunc(known, func(at int) bool { return reflect.DeepEqual(&distinct[at], &column) })
+			if n < 0 {
+				n, known = len(known), append(known, len(distinct))
+				distinct, indexesByName[column.Name] = append(distinct, column), known
+			}
+			c.PartSchemas[k] = append(c.PartSchemas[k], known[n])
 		}
-		keys[k] = key
 	}
-	return keys, nil
+	c.PartTypes, err = s.log.PutColumns(format.FromStored(distinct))
+	return err
 }

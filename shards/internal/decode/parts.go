@@ -41,8 +41,8 @@ func (s Parts) Concat(onPartDone func(k int)) format.Part {
 }
 
 // Join is like Concat, but also handles parts whose schemas are unknown. If it has to read the parts in advance to
-// infer their schemas, it passes those schemas to onSchemas.
-func (s Parts) Join(onPartDone func(k int), onSchemas func(columns [][]format.Column)) format.Part {
+// infer their schemas, it reads up to concurrency parts at a time, and passes the schemas to onSchemas.
+func (s Parts) Join(concurrency int, onPartDone func(k int), onSchemas func(columns [][]format.Column)) format.Part {
 	all := s.Concat(onPartDone)
 	if s[0].Typed != nil {
 		all.Typed = func(columns []format.Column) format.Part { return s.WithTypes(columns).Concat(onPartDone) }
@@ -51,7 +51,7 @@ func (s Parts) Join(onPartDone func(k int), onSchemas func(columns [][]format.Co
 		return all
 	}
 	all.Read = func(ctx context.Context, write func([]format.Column) error) error {
-		types, err := s.inferMergedSchema(ctx, onSchemas)
+		types, err := s.inferMergedSchema(ctx, concurrency, onSchemas)
 		if err != nil || len(types) == 0 { // no rows
 			return err
 		}
@@ -65,9 +65,9 @@ func (s Parts) Join(onPartDone func(k int), onSchemas func(columns [][]format.Co
 
 // inferMergedSchema reads every part in full, and returns their merged column types. It passes the schemas of the
 // individual parts to onSchemas.
-func (s Parts) inferMergedSchema(ctx context.Context, onSchemas func([][]format.Column)) (types []format.Column, err error) {
+func (s Parts) inferMergedSchema(ctx context.Context, concurrency int, onSchemas func([][]format.Column)) (types []format.Column, err error) {
 	found, errs := make([][]format.Column, len(s)), make([]error, len(s))
-	err = parallel.For(ctx, len(s), parallel.Requests, func(ctx context.Context, i int) error {
+	err = parallel.For(ctx, len(s), concurrency, func(ctx context.Context, i int) error {
 		found[i], _, errs[i] = InferSchema(ctx, s[i], nil)
 		return nil
 	})
