@@ -81,7 +81,10 @@ type FileError struct {
 	Err  error
 }
 
+// Error returns the message of e.Err.
 func (e *FileError) Error() string { return e.Err.Error() }
+
+// Unwrap returns e.Err.
 func (e *FileError) Unwrap() error { return e.Err }
 
 // setPartDefaults fills in the Name and Bytes of each part where they are unset. Name defaults to the first file's
