@@ -260,6 +260,9 @@ func (s *search) findInConfig(ctx context.Context, c config, seen map[string]boo
 	}
 	s.checkCopies(ctx, &d, f)
 	s.noteSkippedClutter(ctx, c, f, d.Files)
+	if i := slices.IndexFunc(d.Files, source.File.IsBehindMarker); i >= 0 {
+		format.NoteCorrection(ctx, "an empty object no longer hides the files in the folder "+d.Files[i].Root)
+	}
 	s.checkAbsentFiles(c, f, d.Files)
 	s.checkUnfinishedJobs(ctx, d.Files)
 	s.checkNumbering(c, f, d.Files)

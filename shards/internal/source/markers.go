@@ -3,7 +3,9 @@ package source
 import (
 	"context"
 	"errors"
+	"fmt"
 	"io/fs"
+	"path"
 	"slices"
 	"strings"
 
@@ -47,22 +49,44 @@ func DeleteFolderMarkers(files []File) []File {
 	return slices.DeleteFunc(files, func(f File) bool { return dirs.isMarker(f.Name, f.Size) })
 }
 
-// statUnlessMarker is like stat, but reports a folder marker as missing.
+// emptyTextExts lists the extensions of formats in which an empty file has zero rows.
+var emptyTextExts = []string{".csv", ".tsv", ".json", ".jsonl", ".ndjson", ".txt", ".tfrecord", ".tfrecords"}
+
+// deleteMarkers removes the folder markers from a listing of the directory base, to which d is relative. It keeps a
+// marker such as t.csv if other CSV files are listed: that marker hides no rows, and a Stream's saved state may list it.
+func (d dirSet) deleteMarkers(base string, files []File) []File {
+	hasRows := map[string]bool{} // by extension
+	for _, f := range files {
+		if ext := path.Ext(f.Name); f.Size > 0 && !f.Hidden && slices.Contains(emptyTextExts, ext) {
+			hasRows[ext] = true
+		}
+	}
+	return slices.DeleteFunc(files, func(f File) bool {
+		return !f.hasUncleanKey && d.isMarker(f.Name[len(base):], f.Size) && !hasRows[path.Ext(f.Name)]
+	})
+}
+
+// IsBehindMarker reports whether f was listed through a path that is also the name of an empty folder marker.
+func (f File) IsBehindMarker() bool { return f.hasMarker }
+
+// errMarker indicates that an object is only a folder marker.
+var errMarker = fmt.Errorf("the path is a directory: %w", fs.ErrNotExist)
+
+// statUnlessMarker is like stat, but returns errMarker for a folder marker.
 func (s *objectStore) statUnlessMarker(ctx context.Context, name string) (File, error) {
 	f, err := s.stat(ctx, name)
 	if err != nil || f.Size > 0 {
 		return f, err
 	}
 	bucket, key := remote.SplitURL(name)
-	isDirErr := remote.NoFilesError(name)
 	err = s.forEachPage(ctx, name, bucket, key+"/", "/", func(p remote.Page) error {
 		if len(p.Objects)+len(p.Dirs) > 0 {
-			return isDirErr
+			return errMarker
 		}
 		return nil
 	})
 	cannotList := errors.Is(err, fs.ErrPermission) // files that are named need only read permission
-	isNoSuchPrefix := err != isDirErr && errors.Is(err, fs.ErrNotExist)
+	isNoSuchPrefix := err != errMarker && errors.Is(err, fs.ErrNotExist)
 	if cannotList || isNoSuchPrefix {
 		return f, nil
 	}

@@ -17,6 +17,7 @@ func TestFolderMarkersHideNoFiles(t *testing.T) {
 		"d/b": "", "d/b-1.csv": "x", "d/b-2.csv": "x", "d/b/c": "", "d/b/c/0.csv": "x",
 		"d/empty.csv": "", "d/t.parquet": "", "d/t.parquet/0.parquet": "x",
 		"e/file": "x", "e/file/0.csv": "x",
+		"f/t.csv": "", "f/t.csv/0.csv": "x", "f/t.json": "", "f/t.json/0.json.gz": "x",
 	} {
 		s.Put(key, []byte(content))
 	}
@@ -29,6 +30,7 @@ func TestFolderMarkersHideNoFiles(t *testing.T) {
 		"d/t.parquet": "d/t.parquet/0.parquet",
 		"d/empty.csv": "d/empty.csv",
 		"e/file":      "e/file",
+		"f/":          "f/t.csv f/t.csv/0.csv f/t.json/0.json.gz", // saved states of streams list t.csv
 		"e/":          "e/file e/file/0.csv",
 	} {
 		ctx, warnings := sourcetest.CaptureWarnings(t)
@@ -36,6 +38,9 @@ func TestFolderMarkersHideNoFiles(t *testing.T) {
 		if got := sourcetest.RelativeNames("s3://bkt/", files); got != want || err != nil || warnings.Len() > 0 {
 			t.Errorf("%s: got %q, error %v and warnings %q, want %q", path, got, err, warnings, want)
 		}
+	}
+	if !sourcetest.List(t, "s3://bkt/d/b").IsBehindMarker() || sourcetest.List(t, "s3://bkt/d/a").IsBehindMarker() {
+		t.Error("only the file in d/b must be behind a marker")
 	}
 	files, err := source.Objects(t.Context(), "s3://bkt/d/")
 	if got := sourcetest.RelativeNames("s3://bkt/", source.DeleteFolderMarkers(files)); got != all || err != nil {

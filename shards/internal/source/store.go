@@ -47,6 +47,7 @@ func (s *objectStore) find(ctx context.Context, _ *listing, name string) (files 
 		return nil, err
 	}
 	var denied error // a prefix-scoped access policy denies HEAD on the prefix without its slash
+	hasMarker := false
 	if key != "" && !strings.HasSuffix(key, "/") {
 		f, err := s.statUnlessMarker(ctx, name)
 		if !errors.Is(err, fs.ErrNotExist) && !errors.Is(err, fs.ErrPermission) {
@@ -54,6 +55,7 @@ func (s *objectStore) find(ctx context.Context, _ *listing, name string) (files 
 		} else if errors.Is(err, fs.ErrPermission) && !glob.IsPattern(key) {
 			denied = err
 		}
+		hasMarker = err == errMarker
 		key += "/" // it may be a directory
 	}
 	p := glob.Pattern{Base: s.url(bucket, key)}
@@ -63,6 +65,9 @@ func (s *objectStore) find(ctx context.Context, _ *listing, name string) (files 
 		}
 	}
 	files, err = s.list(ctx, p)
+	for i := range files {
+		files[i].hasMarker = hasMarker
+	}
 	if err == nil && len(files) == 0 {
 		err = cmp.Or(denied, remote.NoFilesError(name))
 	} else if errors.Is(err, fs.ErrPermission) {
@@ -141,7 +146,7 @@ func (s *objectStore) listPrefix(ctx context.Context, p glob.Pattern, prefix, de
 	if err != nil {
 		return nil, err
 	}
-	return slices.DeleteFunc(files, func(f File) bool { return !f.hasUncleanKey && dirs.isMarker(f.Name[len(p.Base):], f.Size) }), nil
+	return dirs.deleteMarkers(p.Base, files), nil
 }
 
 // listDir returns the objects under the directory rel that match p. rel must be a direct child of p.Base, and end in
