@@ -18,6 +18,7 @@ from typing import TYPE_CHECKING, Any, Literal, SupportsIndex, TypeVar, cast, ov
 
 import numpy
 
+from .._base.forks import cached_property
 from .._base.warning import warn
 from .._batches.step import row_numbers
 from .._feed.calls import Caller, ColumnInfo, Ended, TableInfo
@@ -33,6 +34,7 @@ from .._options.sequences import is_sequence
 from . import fingerprints, operations
 from .bad_rows import bitmap_contains, may_skip, replacement_candidates, payload_row_indices
 from .blame import is_bad_row, message_of
+from .concatenation import Concatenation, schemas_of
 from .files import Files
 from .holdout import allowed_replacements
 from .operations import Operation
@@ -91,6 +93,7 @@ class Dataset(_Base):
     """
 
     _is_closed = False
+    _concatenation: Concatenation | None = None  # Set if concat has created this Dataset.
 
     def __init__(self, path: _Counted, **options: Unpack[Options]) -> None:
         if TYPE_CHECKING:
@@ -112,23 +115,29 @@ class Dataset(_Base):
         else:
             files = operations.describe(path, options)
         files.timeout = timeout or files.timeout
-        self._describe(files, None)
+        self._describe(files)
         self._open()
 
     @classmethod
     def _of(cls, files: Files, table: TableInfo) -> Dataset:
         """Create a Dataset from known metadata. It connects to the reader process only when it is first read."""
         dataset = cls.__new__(cls)
-        dataset._describe(files, table)
+        dataset._describe(files)
+        dataset._table = table
         return dataset
 
-    def _describe(self, files: Files, table: Any) -> None:
-        self._files, self._table = files, table
+    def _describe(self, files: Files) -> None:
+        self._files = files
         self._feed: Table | None = None
         self._skipped: set[int] = set()
 
+    @cached_property
+    def _table(self) -> TableInfo:
+        """The metadata. Only a concatenation that was extended without being opened has to request it here."""
+        return _create_dataset(self._files)._table if self._is_closed else self._open().table
+
     def __len__(self) -> int:
-        return int(self._table["rows"])
+        return self._concatenation.rows if self._concatenation else int(self._table["rows"])
 
     @property
     def columns(self) -> list[str]:
@@ -347,6 +356,8 @@ class Dataset(_Base):
         """
         self._is_closed = True
         self._close_feed()
+        if self._concatenation:
+            self._concatenation = self._concatenation._replace(last_source=None)
 
     def __enter__(self: _Self) -> _Self:
         self._check_open()
@@ -369,8 +380,11 @@ class Dataset(_Base):
         ]
 
     def __getstate__(self) -> dict[str, object]:
+        if self._concatenation:
+            self._table = self._table  # A pickle always contains the metadata.
         state = {**vars(self), "_feed": None}
         state.pop("_is_closed", None)
+        state.pop("_concatenation", None)
         return state
 
     def _check_open(self) -> None:
@@ -414,11 +428,12 @@ class Dataset(_Base):
         if feed is None:
             feed = _open_table(self._files)
             weakref.finalize(self, feed.close)
-            if self._table and feed.table["rows"] != self._table["rows"]:
+            rows = self._concatenation.rows if self._concatenation else vars(self).get("_table", feed.table)["rows"]
+            if feed.table["rows"] != rows:
                 feed.close()
                 raise OSError(
-                    f"The number of rows changed from {self._table['rows']} to {feed.table['rows']} after the Dataset "
-                    "was created. Create a new Dataset."
+                    f"The number of rows changed from {rows} to {feed.table['rows']} after the Dataset was created. "
+                    "Create a new Dataset."
                 )
             self._feed, self._table = feed, feed.table
             if self._is_closed:  # Another thread called close() in the meantime.
@@ -526,7 +541,33 @@ def concat(sets: Iterable[_Counted], *, timeout: float = 0) -> Dataset:
     The sources must have compatible columns, as described for mix. batch.sources gives the source of each row. timeout
     has the same meaning as for Dataset.
     """
-    return _apply_operation("concat", sets, timeout)
+    sources = _list_sources("concat", sets)
+    is_extended = any(is_plain(source) and source._concatenation for source in sources)
+    if is_extended and all(is_plain(source) or _is_path(source) for source in sources):
+        return _extend(
+            [source if is_plain(source) else Dataset(source, timeout=timeout) for source in sources], timeout
+        )
+    dataset = _apply_operation("concat", sources, timeout)
+    dataset._concatenation = Concatenation(len(dataset))
+    return dataset
+
+
+def _extend(parts: list[Dataset], timeout: float) -> Dataset:
+    """Concatenate Datasets of which at least one is a concatenation, as a loop does.
+
+    Opening all earlier parts each time would take quadratic time. So the result is opened here only to check a part
+    whose columns are new, and otherwise when it is first used.
+    """
+    schemas = [schemas_of(part) for part in parts]
+    all_schemas = frozenset[str]().union(*schemas)
+    if all_schemas in schemas:
+        dataset = Dataset.__new__(Dataset)
+        dataset._describe(_build_operation("concat", parts, timeout))
+    else:
+        dataset = _apply_operation("concat", parts, timeout)
+    last_source = next((part for part in reversed(parts) if not part._concatenation), None)
+    dataset._concatenation = Concatenation(sum(map(len, parts)), all_schemas, last_source)
+    return dataset
 
 
 # The first two overloads avoid Iterable, because any dict with str keys would match it as an Iterable of paths. The
@@ -613,14 +654,11 @@ def _apply_operation(name: str, sources: Iterable[Any], timeout: float = 0, **ar
 
 def _build_operation(name: str, sources: Iterable[Any], timeout: float, **arguments: object) -> Operation:
     """Build the Operation node that applies the named operation to the given Datasets, Streams or paths."""
-    if isinstance(sources, (str, bytes, Mapping, set)) or hasattr(sources, "select"):
-        raise TypeError(f"{name}() expects a list of Datasets, but got {type(sources).__name__}.")
     parts = []
-    for i, data in enumerate(sources):
+    for i, data in enumerate(_list_sources(name, sources)):
         has_description = is_plain(data) or isinstance(data, Stream)
-        is_path = isinstance(data, (str, bytes, os.PathLike))
         is_hugging_face = type(data).__module__.startswith("datasets.")
-        if not (has_description or is_path or is_hugging_face):
+        if not (has_description or _is_path(data) or is_hugging_face):
             raise TypeError(
                 f"{name}() only supports file-based datasets, but source {i} has type {type(data).__name__}. Use "
                 "shardfeed.Dataset and move any custom code into the Loader's transform, or save the rows with "
@@ -632,7 +670,18 @@ def _build_operation(name: str, sources: Iterable[Any], timeout: float, **argume
     return files
 
 
-def _create_dataset(operation: Operation) -> Dataset:
+def _list_sources(name: str, sources: Iterable[Any]) -> list[Any]:
+    """Return the sources of the named operation as a list. Raise TypeError if the user has passed a single source."""
+    if isinstance(sources, (str, bytes, Mapping, set)) or hasattr(sources, "select"):
+        raise TypeError(f"{name}() expects a list of Datasets, but got {type(sources).__name__}.")
+    return list(sources)
+
+
+def _is_path(data: object) -> bool:
+    return isinstance(data, (str, bytes, os.PathLike))
+
+
+def _create_dataset(operation: Files) -> Dataset:
     """Return the Dataset for an operation, after the reader process has validated it and computed its length."""
     with closing(_open_table(operation)) as feed:
         return Dataset._of(operation, feed.table)

@@ -69,7 +69,15 @@ class Operation(Files):
 
     def leaves(self) -> list[Files]:
         """Return the leaf nodes under all of this operation's inputs, in order."""
-        return [leaf for part in self._of for leaf in part.leaves()]
+        leaves = []
+        pending: list[Files] = [self]
+        while pending:  # Recursion would take quadratic time on the deep tree that concat in a loop builds.
+            node = pending.pop()
+            if isinstance(node, Operation):
+                pending += reversed(node._of)
+            else:
+                leaves.append(node)
+        return leaves
 
     def kept(self) -> list[str]:
         """Return the column names passed to pack(keep=...) in this operation or any of its inputs."""
