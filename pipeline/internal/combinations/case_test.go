@@ -91,6 +91,7 @@ type trial struct {
 	leafKinds                map[int]string // the Op of each leaf
 	models                   map[*Node]model
 	change                   int    // the Launch.Change in effect
+	otherSideOf              *Node  // a split of which the case reads the other side
 	fileEdit                 string // if set, the case reads copies of its files with this edit: see editedfiles_test.go
 	smallCache               string // a cache directory of this case alone
 	mu                       sync.Mutex

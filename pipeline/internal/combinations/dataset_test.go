@@ -113,10 +113,10 @@ func (r *trial) dataset(n *Node, intact, measured bool) pipeline.Dataset {
 			classes = append(classes, i%2)
 		}
 		some, rest := inputs[0].Split(0.6, uint64(n.Seed), classes)
-		return []pipeline.Dataset{some, some, rest}[n.Seed%3]
+		return r.chooseSide(n, some, rest)
 	case "splitshards":
 		some, rest := inputs[0].SplitShards(0.6, uint64(n.Seed), nil)
-		return []pipeline.Dataset{some, some, rest}[n.Seed%3]
+		return r.chooseSide(n, some, rest)
 	case "weighted":
 		return inputs[0].Weighted(rowWeights(n.Seed, r.model(n.Inputs[0], measured).n), n.N)
 	case "concat":
@@ -144,6 +144,13 @@ func (r *trial) dataset(n *Node, intact, measured bool) pipeline.Dataset {
 		return inputs[0].BucketBy(pipeline.Bucketing{Size: float64(r.bucketSize(n)), Lengths: lengths})
 	}
 	panic("unknown operation " + n.Op)
+}
+
+func (r *trial) chooseSide(split *Node, some, rest pipeline.Dataset) pipeline.Dataset {
+	if wantsRest := split.Seed%3 == 2; wantsRest != (split == r.otherSideOf) {
+		return rest
+	}
+	return some
 }
 
 // files returns the same Dataset value for a directory each time.

@@ -136,8 +136,12 @@ func (r *trial) observedModel(n *Node, input model, measured bool) model {
 	if !input.exact {
 		return model{n: len(units), allowed: allowed}
 	}
-	missing, extra := difference(want, got)
-	if mayOmit := strings.HasPrefix(n.Op, "split"); len(extra) > 0 || len(missing) > 0 && !mayOmit {
+	if strings.HasPrefix(n.Op, "split") { // the two sides together have each row once
+		r.otherSideOf = n
+		got = append(got, slices.Concat(r.readInOrder(n, measured)...)...)
+		r.otherSideOf = nil
+	}
+	if missing, extra := difference(want, got); len(extra) > 0 || len(missing) > 0 {
 		fail("rows of "+n.Op, "missing %v, extra %v", missing, extra)
 	}
 	return exactModel(units)

@@ -116,7 +116,7 @@ func (r *trial) checkLengths(b *batch.Batch) {
 // outermostJoin returns the mixture or concatenation whose inputs Batch.Sources refers to, or nil.
 func (r *trial) outermostJoin() *Node {
 	n := r.Data
-	for slices.Contains([]string{"select", "configselect", "permute", "split", "splitshards", "weighted"}, n.Op) {
+	for len(n.Inputs) == 1 && !n.isJoin() {
 		n = n.Inputs[0]
 	}
 	if !n.isJoin() {
@@ -130,12 +130,23 @@ func (n *Node) contains(id int) bool {
 	return n.any(func(n *Node) bool { return n.Inputs == nil && n.Leaf == id/100-1 })
 }
 
-func (r *trial) checkSource(b *batch.Batch, i int, x row) {
+// isInSource reports whether the document can come from the given input of the outermost join, or from source 0 if there
+// is no join.
+func (r *trial) isInSource(id, source int) bool {
 	join := r.outermostJoin()
-	if join == nil || x.id == 0 {
+	if join == nil {
+		return source == 0
+	}
+	inputs, _, _ := r.weights(join)
+	return source < len(inputs) && join.Inputs[inputs[source]].contains(id)
+}
+
+// checkSource checks the source of row i. That of a packed row is the source of its first document.
+func (r *trial) checkSource(b *batch.Batch, i int, x row) {
+	if r.outermostJoin() == nil || x.id == 0 {
 		return
 	}
-	if inputs, _, _ := r.weights(join); b.Sources == nil || x.source >= len(inputs) || !join.Inputs[inputs[x.source]].contains(x.id) {
+	if b.Sources == nil || !r.isInSource(x.id, x.source) {
 		fail("sources", "document %d in row %d of %+v has the sources %v", x.id, i, b.Step, b.Sources)
 	}
 }
@@ -147,7 +158,7 @@ func (r *trial) checkOrigins(b *batch.Batch, i int, x row, ids []int) {
 		matches := func(o batch.Origin) bool {
 			return strings.HasSuffix(o.File, file) && (o.File == "") == (file == "") && o.Row == at
 		}
-		hasSource := r.outermostJoin() == nil || got.Source == x.source
+		hasSource := r.isInSource(id, got.Source) && (r.packed || got.Source == x.source)
 		return hasSource && (matches(got) || slices.ContainsFunc(got.Candidates, matches))
 	}
 	if !slices.EqualFunc(b.Origins[i], ids, isRight) {

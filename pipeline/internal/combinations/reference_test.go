@@ -47,9 +47,17 @@ func (r *trial) reference(from sampler.Cursor, global int) (steps []referenceSte
 		steps = append(steps, referenceStep{s.Epoch, s.Index, s.rows, s.rows, units})
 	}
 	r.checkEpochs(all)
+	isWholeRun := !r.streams && len(all) > 0 && all[0].Epoch == 0 && all[0].Index == 0
+	if isWholeRun {
+		r.checkEpochsDiffer(all)
+		r.checkShares(r.Data, all)
+	}
 	if r.mayFail() && !r.DropBad {
 		replaced, _ := r.readAlone(from, global, false)
 		r.checkReplacements(all, replaced)
+		if isWholeRun {
+			r.checkNextRowReplaces(all, replaced)
+		}
 		for i, s := range replaced {
 			steps[i].rows = s.rows
 		}
@@ -103,6 +111,9 @@ func (r *trial) checkEpochs(all []observation) {
 		missing, extra := difference(slices.Concat(m.units...), got)
 		if isWhole := epoch > all[0].Epoch || all[0].Index == 0; len(extra) > 0 || isWhole && len(missing) > 0 {
 			fail("each row once", "epoch %d: missing %v, extra %v", epoch, missing, extra)
+		}
+		if r.Order == "sequential" && !slices.Equal(got, slices.Concat(m.units...)[len(missing):]) {
+			fail("sequential order", "epoch %d: got %v, want the end of %v", epoch, got, m.units)
 		}
 	}
 }

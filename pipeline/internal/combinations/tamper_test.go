@@ -14,12 +14,12 @@ func (h *history) tamper(launch int) {
 	for range 4 {
 		other := &trial{Case: clone(h.Case), change: h.change}
 		n, what := other.changeSomething(random, h.buckets)
-		// AllowChanges must not permit a change outside the outermost mixture.
+		// AllowChanges must not permit a change outside the outermost mixture, except of the packing.
 		top := other.Data
 		for top.Op == "pack" || top.Op == "bucket" { // these apply to each source of a mixture
 			top = top.Inputs[0]
 		}
-		isPermitted := n == top && n.isMixture() || what == "leaf" || h.streams && what == "group"
+		isPermitted := n == top && n.isMixture() || what == "leaf" || (h.streams || h.packed) && what == "group"
 		h.checkRefusedOrSame(other, what, !isPermitted && random.IntN(2) == 0)
 	}
 	h.resumeOnEditedFiles(pick(random, "rewritten", "renamed", "added"))
