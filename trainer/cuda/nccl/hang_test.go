@@ -82,6 +82,9 @@ var hangPrograms = map[string]func(ctx context.Context, g *nccl.Group, e *gpu.En
 		return sumOnes(ctx, g, 10)
 	},
 	"hung at the end": func(_ context.Context, g *nccl.Group, e *gpu.Engine) error { return hangGPU(g, e) },
+	"busy at the end": func(_ context.Context, _ *nccl.Group, e *gpu.Engine) error {
+		return e.Device.Do(func(t *cuda.Thread) error { return t.Pause(t.Compute(), 12*time.Second) })
+	},
 	// Rank 0 calls Close only after rank 1 has exited.
 	"late rank 0": func(ctx context.Context, g *nccl.Group, _ *gpu.Engine) error {
 		if g.Rank() == 0 {
@@ -156,7 +159,9 @@ func TestHungJobEnds(t *testing.T) {
 		{"a GPU hangs before a collective", "hung GPU", nil, map[int][]string{0: {unfinished}, 1: {unfinished}}},
 		{"a GPU hangs in a copy", "hung read", nil,
 			map[int][]string{0: {"rank 1 has not arrived within 4s"}, 1: {"GPU 1 was abandoned", "rank 1 has not arrived within 4s"}}},
-		{"a GPU hangs at the end", "hung at the end", nil, map[int][]string{0: nil, 1: {"within 10s of Engine.Close"}}},
+		{"a GPU hangs at the end", "hung at the end", nil, map[int][]string{0: nil, 1: {"within 10s after the process group was closed"}}},
+		{"a GPU is busy at the end", "busy at the end", []string{"TIMEOUT=40s"}, map[int][]string{0: nil, 1: nil}},
+		{"a GPU is busy at the end, without a timeout", "busy at the end", []string{"TIMEOUT=0"}, map[int][]string{0: nil, 1: nil}},
 		{"all ranks connect again", "two sizes", []string{"SIM_NCCL_RECONNECT_MS=6500"}, map[int][]string{0: nil, 1: nil}},
 		{"one rank connects again", "two sizes", []string{"1:SIM_NCCL_RECONNECT_MS=6500"}, map[int][]string{0: nil, 1: nil}},
 		{"one rank connects again before its next call", "overlapping", []string{"1:SIM_NCCL_RECONNECT_MS=6500"}, map[int][]string{0: nil, 1: nil}},

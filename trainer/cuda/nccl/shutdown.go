@@ -14,7 +14,8 @@ import (
 // GPU would otherwise keep the process alive, and hide the error.
 
 const (
-	// hungGPUTimeout is how long the GPU may take to finish its queued work once the group has failed or is closing.
+	// hungGPUTimeout is how long the GPU may take to finish its queued work once the group has failed. A healthy
+	// group that is closing allows at least as long.
 	hungGPUTimeout = 10 * time.Second
 	// abortDelay is how long handleFailure leaves NCCL running. It exceeds abortGracePeriod and the delay of
 	// withDelayedCancel, so that calls that can still succeed do so.
@@ -82,6 +83,20 @@ func (g *Group) finishPendingCalls() error {
 		return nil
 	}
 	return err
+}
+
+// abandonGPUIfHung calls wait, which may block until the GPU has finished its queued work. If the group has a Timeout,
+// and wait takes longer, the GPU is abandoned, which makes wait return.
+func (g *Group) abandonGPUIfHung(wait func() error) error {
+	if g.cfg.Timeout > 0 {
+		timeout := max(g.cfg.Timeout, hungGPUTimeout)
+		watchdog := time.AfterFunc(timeout, func() {
+			g.e.Device.Abandon(fmt.Errorf("its queued work did not finish within %v after the process group was closed (%w); "+
+				"check with nvidia-smi whether the GPU is hung, or set a longer timeout", timeout, context.DeadlineExceeded))
+		})
+		defer watchdog.Stop()
+	}
+	return wait()
 }
 
 // destroyNCCL destroys the communicator of a healthy group, if there is one.
