@@ -82,10 +82,7 @@ type FileError struct {
 }
 
 // Error returns the message of e.Err.
-// Error returns the message of e.Err.
 func (e *FileError) Error() string { return e.Err.Error() }
-
-// Unwrap returns e.Err.
 
 // Unwrap returns e.Err.
 func (e *FileError) Unwrap() error { return e.Err }
