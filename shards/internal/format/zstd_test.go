@@ -1,6 +1,7 @@
 package format
 
 import (
+	"bufio"
 	"bytes"
 	"errors"
 	"io"
@@ -71,5 +72,15 @@ func TestStreamedZstdFiles(t *testing.T) {
 		if got, err := decompressZstd(test.file); !errors.Is(err, test.err) || !bytes.Equal(got, test.want) {
 			t.Errorf("%s: got %d bytes and error %v, want %d bytes and error %v", name, len(got), err, len(test.want), test.err)
 		}
+	}
+}
+
+// The window of a later frame is checked only if the reader finds the end of each earlier block and checksum.
+func TestFrameReaderFindsTheLastWindow(t *testing.T) {
+	file := slices.Concat(compressFromPipe(t, make([]byte, 1<<20), 20), compressFromPipe(t, []byte("abc"), 24), compressFromPipe(t, []byte("d"), 25))
+	frames := &frameReader{in: bufio.NewReader(bytes.NewReader(file))}
+	defer frames.endReservation()
+	if got, err := io.ReadAll(frames); err != nil || !bytes.Equal(got, file) || frames.window != 1<<25 {
+		t.Errorf("got %d of %d bytes, error %v and a window of %d bytes, want 32 MiB", len(got), len(file), err, frames.window)
 	}
 }

@@ -40,3 +40,19 @@ func TestShortRangeResponses(t *testing.T) {
 		})
 	}
 }
+
+// An empty range is an error, because requesting the rest would never end.
+func TestEmptyRangeResponseIsAnError(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := sourcetest.NewStore(t)
+		s.Put("x", sourcetest.Content("x", 1000))
+		f := sourcetest.List(t, "http://store.test/bkt/x")
+		s.SetFault(testserver.First(1000, func(_ int, w http.ResponseWriter, _ *http.Request) http.ResponseWriter {
+			w.Header().Set("Content-Range", "bytes 0--1/1000")
+			w.WriteHeader(http.StatusPartialContent)
+			return nil
+		}))
+		_, err := sourcetest.ReadSequential(t.Context(), f)
+		sourcetest.WantError(t, err, "the server sent Content-Range")
+	})
+}

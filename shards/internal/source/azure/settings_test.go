@@ -153,3 +153,19 @@ func TestAzureWaitsForLoginUntilTimeout(t *testing.T) {
 		})
 	}
 }
+
+// An empty blob is a folder if its metadata says so, even if no other blob is in that folder.
+func TestAzureSkipsBlobsThatAreMarkedAsFolders(t *testing.T) {
+	useSettings(t, testEndpoint+"AZURE_STORAGE_TOKEN=mine", func(w http.ResponseWriter, _ *http.Request) {
+		fmt.Fprint(w, "<EnumerationResults><Blobs>")
+		for _, blob := range [][3]string{{"a", "hdi_isfolder", "true"}, {"b", "is_directory", "true"}, {"c", "is_directory", "false"}} {
+			fmt.Fprintf(w, "<Blob><Name>%s</Name><Properties><Content-Length>0</Content-Length><Etag>1</Etag></Properties>"+
+				"<Metadata><%s>%s</%[2]s></Metadata></Blob>", blob[0], blob[1], blob[2])
+		}
+		fmt.Fprint(w, "</Blobs></EnumerationResults>")
+	})
+	files, err := source.Objects(t.Context(), "az://box/")
+	if got := sourcetest.RelativeNames("az://box/", files); got != "c" || err != nil {
+		t.Errorf("got %q and error %v, want only c", got, err)
+	}
+}
