@@ -385,7 +385,14 @@ class Dataset(_Base):
         state = {**vars(self), "_feed": None}
         state.pop("_is_closed", None)
         state.pop("_concatenation", None)
+        if isinstance(self._files, Operation):
+            # pickle recurses into each object that it has not seen, so a deep tree is written from the bottom up.
+            return {"_nodes": self._files.nodes()[::-1], **state}
         return state
+
+    def __setstate__(self, state: dict[str, object]) -> None:
+        vars(self).update(state)
+        vars(self).pop("_nodes", None)
 
     def _check_open(self) -> None:
         if self._is_closed:
@@ -692,12 +699,20 @@ def _open_table(files: Files) -> Table:
 
     A snapshot of the file listing is stored in `files`, so that later opens read the same files.
     """
-    feed = Table(
-        {**files.request(), "AsRows": True, "OwnSampler": True, "Keep": "files"},
-        files.folder,
-        files.warned,
-        files.timeout,
-    )
+    try:
+        feed = Table(
+            {**files.request(), "AsRows": True, "OwnSampler": True, "Keep": "files"},
+            files.folder,
+            files.warned,
+            files.timeout,
+        )
+    except RecursionError:
+        if not isinstance(files, Operation):
+            raise
+        raise RecursionError(
+            "The dataset's operations are nested too deeply for Python's recursion limit. If you call concat in a "
+            "loop, collect the parts in a list instead, and call concat(parts) once."
+        ) from None
     files.remember(iter(feed.table.pop("snapshots")))
     return feed
 

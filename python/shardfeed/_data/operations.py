@@ -69,15 +69,18 @@ class Operation(Files):
 
     def leaves(self) -> list[Files]:
         """Return the leaf nodes under all of this operation's inputs, in order."""
-        leaves = []
+        return [node for node in self.nodes() if not isinstance(node, Operation)]
+
+    def nodes(self) -> list[Files]:
+        """Return all nodes of this tree in order, with each operation before its inputs."""
+        nodes = []
         pending: list[Files] = [self]
         while pending:  # Recursion would take quadratic time on the deep tree that concat in a loop builds.
             node = pending.pop()
+            nodes.append(node)
             if isinstance(node, Operation):
                 pending += reversed(node._of)
-            else:
-                leaves.append(node)
-        return leaves
+        return nodes
 
     def kept(self) -> list[str]:
         """Return the column names passed to pack(keep=...) in this operation or any of its inputs."""

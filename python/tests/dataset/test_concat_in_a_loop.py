@@ -1,7 +1,8 @@
 """Extending a concatenation gives the rows and states of the nested tree, without opening that tree at each step."""
 
 import pickle
-from functools import reduce
+import sys
+from functools import partial, reduce
 
 import pytest
 
@@ -55,3 +56,18 @@ def test_part_with_other_columns_raises_at_once(paths, tmp_path):
         concat([data, tmp_path / "other.csv"])
     with pytest.raises(FileNotFoundError):
         concat([data, tmp_path / "missing.csv"])
+
+
+def test_long_loop_can_be_pickled(paths):
+    data = pickle.loads(pickle.dumps(concat_in_a_loop([Dataset(paths[0])] * 259 + [Dataset(paths[1])])))
+    assert [data[i]["id"] for i in (0, 517, 518, 519)] == [0, 1, 2, 3]
+
+
+def test_loop_beyond_the_recursion_limit_advises_one_call(paths, request):
+    parts = [Dataset(paths[0])] * 200
+    request.addfinalizer(partial(sys.setrecursionlimit, sys.getrecursionlimit()))
+    sys.setrecursionlimit(len(parts))  # The default limit would need a longer, slower loop.
+    data = concat_in_a_loop(parts)
+    with pytest.raises(RecursionError, match=r"call concat\(parts\) once"):
+        data[0]
+    assert concat(parts)[len(data) - 1]["id"] == 1
