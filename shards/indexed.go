@@ -88,7 +88,7 @@ func cacheOptionsForIndex(path string, x *index.Index, opts Options, r retype.Op
 	o := retypedCacheOptions(&discover.Found{Files: []source.File{{Name: x.Files.Base + x.Files.Names[0]}}}, opts, r)
 	types := o.Format.Types
 	maps.Copy(types, x.Options.Types)
-	o.Format, o.SkipBad = x.Options.Options, x.Options.SkipBad
+	o.Format, o.SkipBad, o.SkipsLostFiles = x.Options.Options, x.Options.SkipBad, opts.SkipBad > 0
 	o.Format.Types, o.Format.Choice = types, format.Choice{EveryFile: true, IsOldIndex: x.SelectionRevision == 0}
 	if csv.IsDict(o.Format.CSV["na_values"]) { // earlier releases stored a dict, and ignored it
 		o.Format.CSV = maps.Clone(o.Format.CSV)

@@ -1,6 +1,7 @@
 package shards_test
 
 import (
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -75,5 +76,38 @@ func TestSmallFilesTakeLittleMoreCacheThanOneFile(t *testing.T) {
 				}
 			}
 		})
+	}
+}
+
+// With SkipBad, a missing file of an index costs only its own rows, even if an earlier run has merged the small files.
+func TestMissingSmallFileLosesOnlyItsOwnRows(t *testing.T) {
+	const numFiles, missing = 12, 5
+	names := make([]string, 1000)
+	for i := range names {
+		names[i] = fmt.Sprint("c", i)
+	}
+	files := map[string]string{}
+	for i := range numFiles {
+		files[fmt.Sprintf("%03d.csv", i)] = fmt.Sprintf("%s\n%d%s\n", strings.Join(names, ","), i, strings.Repeat(",0", len(names)-1))
+	}
+	dir, index := writeFiles(t, t.TempDir(), files), filepath.Join(t.TempDir(), "table.index")
+	opts := shards.Options{Cache: t.TempDir(), Warn: func(string) {}}
+	if _, err := shards.WriteIndex(dir, index, shards.IndexOptions{Options: shards.Options{Warn: opts.Warn}}); err != nil {
+		t.Fatal(err)
+	}
+	mustOpen(t, index, opts).Close()
+	if err := os.Remove(filepath.Join(dir, fmt.Sprintf("%03d.csv", missing))); err != nil {
+		t.Fatal(err)
+	}
+	opts.SkipBad = 1
+	table := mustOpen(t, index, opts)
+	_, err := table.Read(t.Context(), allRowsStep(table))
+	if lost, ok := errors.AsType[*shards.LostError](err); !ok || lost.First != missing || lost.End != missing+1 {
+		t.Fatalf("got the error %#v, want only row %d to be lost", err, missing)
+	}
+	for _, row := range []int{missing - 1, missing + 1} {
+		if got := readInt64Column(t, table, "c0", row); got[0] != int64(row) {
+			t.Errorf("row %d has the value %d", row, got[0])
+		}
 	}
 }

@@ -43,6 +43,9 @@ type Options struct {
 	Split, Config string
 	Counts        []int // row count of each file, or nil; if set, all files must have the same schema
 
+	// SkipsLostFiles says that the reader of an index may skip missing files. SkipBad is then the index's own limit.
+	SkipsLostFiles bool
+
 	downloads *filecopy.Entry // local copies of remote files, or nil
 	indexScan *indexScan      // nil unless an index is being built
 	afterOpen func(func())    // defers a call until the table is open; set by openProtected

@@ -155,7 +155,7 @@ func (s *scan) mergeAfterCounting(ctx context.Context) error {
 // mergeIndexedRanges merges the ranges of an index's parts that would make small chunks. It merges none if bad rows
 // are skipped, because a missing file would then cost the rows of its neighbors too.
 func (d *dataset) mergeIndexedRanges(ranges []partRange) []partRange {
-	if d.opts.SkipBad > 0 || d.format.Refs {
+	if d.opts.SkipsLostFiles || d.opts.SkipBad > 0 || d.format.Refs {
 		return ranges
 	}
 	m, chunks := d.view.Parts, make([]chunkSize, len(ranges))
