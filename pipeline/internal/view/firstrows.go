@@ -1,6 +1,7 @@
 package view
 
 import (
+	"context"
 	"slices"
 	"sort"
 
@@ -43,7 +44,7 @@ func (s *Set) visitFirstRows(wanted func(*sourceTable) bool, visit func(t *sourc
 			shardEnd := starts[intervalIndex(starts, rows[0])+1]
 			rows = rows[:sort.SearchInts(rows, shardEnd)]
 		}
-		b, err := t.read(t.opts.Context, batch.Step{Samples: rows})
+		b, err := t.readToInspect(t.opts.Context, rows)
 		if err != nil {
 			fault.WarnIfUnchecked(t.opts.Warn, "the first rows of "+t.name, err)
 			continue
@@ -55,6 +56,14 @@ func (s *Set) visitFirstRows(wanted func(*sourceTable) bool, visit func(t *sourc
 		}
 	}
 	return nil
+}
+
+// readToInspect reads rows outside the loader's workers, within the limit on concurrent reads of custom data.
+func (t *sourceTable) readToInspect(ctx context.Context, rows []int) (*batch.Batch, error) {
+	if custom := t.customSource(); custom != nil {
+		return custom.limit.call(ctx, t.read, rows)
+	}
+	return t.read(ctx, batch.Step{Samples: rows})
 }
 
 // checkBucketsAreUnpadded returns an error if the rows of a bucketed set are padded already, because the attention mask

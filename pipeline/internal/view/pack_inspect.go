@@ -154,7 +154,7 @@ func (t *sourceTable) mayRejectLongDocuments() bool {
 // inspectLongDocument returns an error if the document in row, which has more tokens than a packed row, cannot be
 // packed.
 func (t *sourceTable) inspectLongDocument(ctx context.Context, row, tokens int) error {
-	b, err := t.read(ctx, batch.Step{Samples: []int{row}})
+	b, err := t.readToInspect(ctx, []int{row})
 	if _, isBadRow := asBadRow(err); isBadRow && !isLostFile(err) {
 		return nil // the batch that needs the row reports it, or skips it
 	} else if err != nil {
