@@ -11,13 +11,14 @@ from __future__ import annotations
 import struct
 import sys
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, replace
 from operator import countOf
 from typing import TYPE_CHECKING, Any
 
 import numpy
 
 from .._base.devices import default_device_type, is_forked_from_cuda
+from .._base.forks import cached_property
 from .._options.images import bfloat16
 from .batch import Batch
 from .prepadded import PaddingCheck
@@ -122,7 +123,11 @@ class Columns:
     types: Mapping[str, str]  # The dtypes of the stored columns that no transform changes.
     tensors: bool  # Whether to return torch tensors instead of NumPy arrays.
     pad_multiple: int | None = None  # The padded length is rounded up to a multiple of this.
-    check_unpadded: PaddingCheck = field(default_factory=PaddingCheck)  # Used only for buckets.
+
+    @cached_property
+    def check_unpadded(self) -> PaddingCheck:
+        """The check for the rows of buckets. It is not a field, because stored pickles contain only those above."""
+        return PaddingCheck()
 
     def __call__(self, rows: Sequence[Any], stack: Stack) -> Batch:
         self._check_rows(rows)
