@@ -90,12 +90,16 @@ func (f *feistel) backward(keys *roundKeys, tweak uint64, to int) int {
 	}
 }
 
-// forwardAll applies the permutation to each element of numbers, in place, like forward with a tweak of 0. It runs each
-// pair of rounds over the whole slice before starting the next, so that the CPU can process several elements at once.
-func (f *feistel) forwardAll(keys *roundKeys, numbers []int) {
+// forwardAll applies the permutation to each element of numbers, in place, like forward. It runs each pair of rounds
+// over the whole slice before starting the next, so that the CPU can process several elements at once.
+func (f *feistel) forwardAll(keys *roundKeys, tweak uint64, numbers []int) {
+	if len(numbers) == 1 { // common in packed rows, and faster without the loops below
+		numbers[0] = f.forward(keys, tweak, numbers[0])
+		return
+	}
 	lowBits, hashShift, lowMask := f.shiftsAndMask()
 	for i := range keys[:f.pairs] {
-		lowKey, highKey := keys[i].forLow, keys[i].forHigh
+		lowKey, highKey := keys[i].forLow^tweak, keys[i].forHigh^tweak
 		rest := f.roundPairSIMD(numbers, lowKey, highKey) // returns the numbers that it could not process
 		for k, x := range rest {
 			high, low := f.roundPair(lowKey, highKey, uint64(x)>>lowBits, uint64(x)&lowMask, hashShift, lowMask)
@@ -105,7 +109,7 @@ func (f *feistel) forwardAll(keys *roundKeys, numbers []int) {
 	// Results that are out of range go through the network again.
 	for i, x := range numbers {
 		if uint64(x) >= f.n {
-			numbers[i] = f.forward(keys, 0, x)
+			numbers[i] = f.forward(keys, tweak, x)
 		}
 	}
 }

@@ -75,12 +75,22 @@ func sortByLength(lengths []int, longest int) (samples, ends []int) {
 
 	// Fill the ranges in random order, to separate samples that are adjacent in the dataset.
 	samples = make([]int, end)
-	at := Shuffled(len(lengths)).Epoch(0, 0)
-	for pos := range lengths {
-		sample := at(pos)
-		if length := lengths[sample]; length >= 0 {
-			samples[nextIndex[length]] = sample
-			nextIndex[length]++
+	toSamples := newBulkLookup(Shuffled(len(lengths)), 0, 0)
+	var sampleBuffer, chunkLengths [256]int
+	for first := 0; first < len(lengths); first += len(sampleBuffer) {
+		chunk := sampleBuffer[:min(len(sampleBuffer), len(lengths)-first)]
+		for i := range chunk {
+			chunk[i] = first + i
+		}
+		toSamples(chunk)
+		for i, sample := range chunk { // a separate loop, so that the cache misses overlap
+			chunkLengths[i] = lengths[sample]
+		}
+		for i, sample := range chunk {
+			if length := chunkLengths[i]; length >= 0 {
+				samples[nextIndex[length]] = sample
+				nextIndex[length]++
+			}
 		}
 	}
 	return samples, ends
@@ -100,24 +110,45 @@ func (o *groupedOrder) members(seed uint64, epoch int) func(group int) []int {
 	random := newGenerator("groups/1 samples", o.digest, seed, uint64(epoch))
 	keys := newSharedKeys(&random)
 	return func(group int) []int {
-		samples := make([]int, o.groupStarts[group+1]-o.groupStarts[group])
-		var begin, end int  // range of the most recently used bucket in o.samples; empty at first
-		var shuffle feistel // a keyed permutation of that bucket
-		for i := range samples {
-			index := o.groupStarts[group] + i
-			if o.indices != nil {
-				index = o.indices[index]
-			}
-			if index < begin || index >= end {
-				begin, end = o.bucketRange(index)
-				shuffle = newFeistel(end - begin)
-			}
-			bucketTweak := keys.tweak(begin) // gives each bucket a different permutation
-			shuffledIndex := begin + shuffle.forward(&keys.keys, bucketTweak, index-begin)
-			samples[i] = o.samples[shuffledIndex]
+		indices := o.groupIndices(group)
+		for rest := indices; len(rest) > 0; {
+			rest = rest[o.shuffleInBucket(&keys, rest):]
+		}
+		samples := indices
+		for i, index := range indices { // a separate loop, so that the cache misses overlap
+			samples[i] = o.samples[index]
 		}
 		return samples
 	}
+}
+
+// groupIndices returns a new slice with the group's indices into o.samples.
+func (o *groupedOrder) groupIndices(group int) []int {
+	first, end := o.groupStarts[group], o.groupStarts[group+1]
+	indices := make([]int, end-first)
+	if o.indices != nil {
+		copy(indices, o.indices[first:end])
+		return indices
+	}
+	for i := range indices {
+		indices[i] = first + i
+	}
+	return indices
+}
+
+// shuffleInBucket applies the epoch's permutation to the leading indices that are in the same bucket as indices[0], in
+// place. It returns their number.
+func (o *groupedOrder) shuffleInBucket(keys *sharedKeys, indices []int) (count int) {
+	begin, end := o.bucketRange(indices[0])
+	for ; count < len(indices) && begin <= indices[count] && indices[count] < end; count++ {
+		indices[count] -= begin
+	}
+	shuffle := newFeistel(end - begin)
+	shuffle.forwardAll(&keys.keys, keys.tweak(begin), indices[:count]) // the tweak gives each bucket its own permutation
+	for i := range indices[:count] {
+		indices[i] += begin
+	}
+	return count
 }
 
 // bucketRange returns the bounds [begin, end) of the length bucket that contains o.samples[index].

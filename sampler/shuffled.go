@@ -35,10 +35,13 @@ func (n shuffled) permutation(seed uint64, epoch int) *permutation {
 }
 
 // newBulkLookup returns a function that converts a slice of positions in an epoch to the sample indices that o yields
-// at those positions, in place. It has a fast path for [Shuffled].
+// at those positions, in place. It has fast paths for [Shuffled] and [Weighted].
 func newBulkLookup(o Order, seed uint64, epoch int) func(positions []int) {
-	if n, ok := o.(shuffled); ok {
-		return n.permutation(seed, epoch).permuteAll
+	switch o := o.(type) {
+	case shuffled:
+		return o.permutation(seed, epoch).permuteAll
+	case *weighted:
+		return o.bulkLookup(seed, epoch)
 	}
 	at := o.Epoch(seed, epoch)
 	return func(positions []int) {
@@ -74,4 +77,4 @@ func (p *permutation) inverse(sample int) int {
 }
 
 // permuteAll replaces each element pos of positions with p.at(pos), without checking its range.
-func (p *permutation) permuteAll(positions []int) { p.forwardAll(&p.keys, positions) }
+func (p *permutation) permuteAll(positions []int) { p.forwardAll(&p.keys, 0, positions) }
