@@ -9,6 +9,7 @@ import (
 	"github.com/shardfeed/shardfeed/internal/base/fault"
 	"github.com/shardfeed/shardfeed/internal/rows/fingerprint"
 	"github.com/shardfeed/shardfeed/pipeline/internal/imaging"
+	"github.com/shardfeed/shardfeed/pipeline/internal/view"
 	"github.com/shardfeed/shardfeed/sampler"
 	"github.com/shardfeed/shardfeed/shards"
 )
@@ -21,9 +22,9 @@ import (
 
 // batchColumns describes the columns of a pipeline's batches.
 type batchColumns struct {
-	columns    []shards.Column       // the columns before Config.Transform
-	images     *imaging.BatchDecoder // decodes image columns; nil after New, or for packed or opaque streams
-	tableAlloc *switchableAllocator  // allocates the batches into which the tables copy their rows
+	columns    []shards.Column           // the columns before Config.Transform
+	images     *imaging.BatchDecoder     // decodes image columns; nil after New, or for packed or opaque streams
+	tableAlloc *view.SwitchableAllocator // allocates the batches into which the tables copy their rows
 
 	columnsPending bool       // whether the columns are unknown until Describe succeeds
 	describeMu     sync.Mutex // serializes calls to Describe
@@ -153,15 +154,4 @@ func columnKinds(columns []shards.Column) map[string]string {
 		kinds[c.Name] = c.Kind
 	}
 	return kinds
-}
-
-// switchableAllocator is an allocator that can be replaced until the first batch is read. Tables require an
-// allocator when they are opened, but the right one depends on whether they turn out to contain images.
-type switchableAllocator struct{ batch.Allocator }
-
-// Unlimited reports whether the wrapped allocator has no allocation limit, or false if it does not implement this
-// optional method. The argument is ignored, because the wrapped allocator expects to be passed itself.
-func (s *switchableAllocator) Unlimited(batch.Allocator) bool {
-	a, ok := s.Allocator.(interface{ Unlimited(batch.Allocator) bool })
-	return ok && a.Unlimited(s.Allocator)
 }

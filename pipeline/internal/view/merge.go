@@ -1,8 +1,11 @@
 package view
 
 import (
+	"slices"
+
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/rows/padding"
+	"github.com/shardfeed/shardfeed/internal/rows/traits"
 )
 
 // This file builds unpacked batches: it copies the rows that were read from several tables into one batch, and
@@ -25,7 +28,14 @@ func (r *Reader) merge(step batch.Step, g *rowGatherer) (*batch.Batch, error) {
 			return nil, err
 		}
 	}
-	b, err := r.newMergedBatch(step, inputs, g.refs)
+	layout, err := r.mergedLayout(inputs, g.refs)
+	if err != nil {
+		return nil, err
+	}
+	if g.hasFinalRows(layout) {
+		return g.moveOnlyBatch(step, layout, r.alloc.Allocator)
+	}
+	b, err := batch.New(step, layout, r.alloc)
 	if err != nil {
 		return nil, err
 	}
@@ -34,6 +44,45 @@ func (r *Reader) merge(step batch.Step, g *rowGatherer) (*batch.Batch, error) {
 		copyRows(newListColumn(b.Layout.At(b.Slab, i)), inputs[i], g.refs, r.padValues[i], isAddedMask)
 	}
 	r.copyNulls(b, g)
+	return b, nil
+}
+
+// hasFinalRows reports whether g has read only a batch of custom data, whose slab already contains what merge would
+// write into a batch with the given layout.
+func (g *rowGatherer) hasFinalRows(layout batch.Layout) bool {
+	if len(g.tables) > 1 || !g.tables[0].isCustom() {
+		return false
+	}
+	b := g.batches[0]
+	if b == nil || b.Nulls != nil {
+		return false
+	}
+	if b.Layout.Rows() != layout.Rows() || !slices.EqualFunc(b.Layout.Fields(), layout.Fields(), batch.Field.Equal) {
+		return false
+	}
+	for _, f := range layout.Fields() {
+		if !f.Ragged() {
+			continue
+		}
+		_, capacity := b.Layout.Offsets(f.Name)
+		if _, used := layout.Offsets(f.Name); used != capacity {
+			return false
+		}
+	}
+	return true
+}
+
+// moveOnlyBatch returns the batch that g has read, as the batch of step. It copies the slab only if that is not from
+// alloc, or if user code has retained the batch.
+func (g *rowGatherer) moveOnlyBatch(step batch.Step, layout batch.Layout, alloc batch.Allocator) (*batch.Batch, error) {
+	b, err := g.batches[0].Move(alloc)
+	g.batches = nil // Move has released or returned the batch, so g must not release it
+	if err != nil {
+		return nil, err
+	}
+	b.Step, b.Layout = step, layout
+	// The source's metadata describes its own samples and columns. The pipeline sets these fields for its batches.
+	b.Sources, b.Origins, b.Dropped, b.Kinds, b.Traits = nil, nil, nil, nil, traits.Traits{}
 	return b, nil
 }
 
@@ -51,9 +100,9 @@ func (r *Reader) gatheredColumn(g *rowGatherer, i int) ([]listColumn, error) {
 	return byTable, nil
 }
 
-// newMergedBatch allocates a batch large enough for the rows in refs. inputs holds the source data, indexed by column
+// mergedLayout returns the layout of a batch with the rows in refs. inputs holds the source data, indexed by column
 // and then by table. Padded columns are sized to fit their longest row.
-func (r *Reader) newMergedBatch(step batch.Step, inputs [][]listColumn, refs []rowRef) (*batch.Batch, error) {
+func (r *Reader) mergedLayout(inputs [][]listColumn, refs []rowRef) (batch.Layout, error) {
 	fields := make([]batch.Field, len(r.Columns))
 	var raggedItems []int // the total number of items in each column that stays ragged
 	for i, c := range r.Columns {
@@ -73,7 +122,7 @@ func (r *Reader) newMergedBatch(step batch.Step, inputs [][]listColumn, refs []r
 			fields[i].Shape = withLength(c.Shape, r.paddedLength(longest))
 		}
 	}
-	return newBatch(step, fields, raggedItems, r.alloc)
+	return batch.NewLayout(fields, len(refs), raggedItems...)
 }
 
 // countItems returns the total and maximum list length of the rows in refs. byTable holds the column's data from each
@@ -95,16 +144,6 @@ func (r *Reader) paddedLength(longest int) int {
 		minLength = 0
 	}
 	return padding.Length(max(longest, minLength), r.padMultiple())
-}
-
-// newBatch allocates a batch for the samples in step. raggedItems holds the total number of items in each
-// variable-length field.
-func newBatch(step batch.Step, fields []batch.Field, raggedItems []int, alloc batch.Allocator) (*batch.Batch, error) {
-	layout, err := batch.NewLayout(fields, len(step.Samples), raggedItems...)
-	if err != nil {
-		return nil, err
-	}
-	return batch.New(step, layout, alloc)
 }
 
 // int64One contains the bytes of int64(1).
