@@ -43,8 +43,8 @@ type Report struct {
 	// Settings contains the speed of each setting measured after FirstPass, starting with the one in the
 	// Config passed to Measure. Some or all are missing if the time ran out.
 	Settings []Speed
-	// Best is the recommended setting: Settings[0], unless a different one was clearly faster.
-	// If Settings is empty, Best is FirstPass.
+	// Best is the recommended setting: Settings[0], unless a different one was clearly faster, or kept up with
+	// Options.StepTime just as well with fewer workers. If Settings is empty, Best is FirstPass.
 	Best Speed
 	// Note explains why settings are missing and what to do about it. It is empty otherwise.
 	Note string
@@ -63,6 +63,12 @@ type Speed struct {
 	MedianWait, P99Wait time.Duration
 	// Busy is the fraction of time spent in the simulated training step (Options.StepTime), from 0 to 1.
 	Busy float64
+	// CPUPerSample is the CPU time that loading one sample takes. It excludes all waiting, whether for storage, for a
+	// core or for the simulated step. It covers the whole process, so run nothing else in it during a measurement.
+	CPUPerSample time.Duration
+	// Cores is the number of cores that one rank's data loading needs to deliver a batch every Options.StepTime. It may
+	// exceed this machine's cores, and includes none for the training loop. It is 0 without a StepTime.
+	Cores float64
 	// PeakMemory is the peak memory usage of the process in bytes, excluding memory-mapped files.
 	PeakMemory int64
 	// Stats covers the measured batches. Its Bottleneck method identifies the stage to improve.
@@ -86,7 +92,8 @@ type Speed struct {
 // are slow to read, compute their lengths once, and pass them as pipeline.Bucketing.Lengths.
 //
 // If the setting with the most workers is the fastest, Measure keeps doubling the number of workers while
-// throughput improves, up to Options.MaxWorkers. If it has to stop earlier, Report.Note explains why.
+// throughput improves, up to Options.MaxWorkers. If it has to stop earlier, Report.Note explains why. If the best
+// setting keeps up with Options.StepTime, Measure instead halves the number of workers for as long as they still do.
 //
 // If no batch arrives in time, reading fails, or ctx is canceled, Measure returns an error and a
 // partial Report. If open, Read or Transform ignores the cancellation of its context, Measure returns
@@ -237,6 +244,8 @@ type measurement[T any] struct {
 	nextStep         int    // step at which the next trial starts, counted across epochs
 
 	tuning loader.Config // the Config of the first epoch's loader, which carries what AutoWorkers has learned
+	// streamCPU is the CPU usage of a stream without simulated steps. It is only measured if StepTime is set.
+	streamCPU cpuUsage
 
 	mu         sync.Mutex
 	isWarm     bool   // whether the first epoch was read completely, warming the caches
@@ -311,15 +320,25 @@ func (m *measurement[T]) run(ctx context.Context) error {
 			return err
 		}
 	}
+	if m.hasStreams && m.StepTime > 0 {
+		m.Progress("measuring the CPU time")
+		if err := m.measureStreamCPU(ctx, initial); err != nil {
+			return err
+		}
+	}
 	settings := candidateSettings(initial, batchBytes)
 	settings = slices.DeleteFunc(settings, func(s loader.Config) bool { return s.Workers > max(m.MaxWorkers, initial.Workers) })
 	began := time.Now()
 	steady, err := m.compare(ctx, settings)
+	trialTime := time.Since(began) / time.Duration(2*len(settings))
 	if err == nil && !steady && timeLeft(ctx) >= time.Since(began)*5/4 {
 		_, err = m.compare(ctx, settings)
 	}
 	if err != nil || m.currentReport().Note != "" {
 		return err
+	}
+	if m.hasSpareWorkers() {
+		return m.tryFewerWorkers(ctx, trialTime)
 	}
 	return m.tryMoreWorkers(ctx, batchBytes)
 }
@@ -343,7 +362,7 @@ func (m *measurement[T]) tryMoreWorkers(ctx context.Context, batchBytes int64) e
 		var trials []trial
 		for _, setting := range []loader.Config{candidate, best, candidate} {
 			m.Progress(fmt.Sprintf("trying more workers: workers %d, prefetch %d", setting.Workers, setting.Prefetch))
-			t, err := m.runTrial(ctx, setting)
+			t, err := m.runTrial(ctx, setting, m.StepTime)
 			if err != nil {
 				m.noteFailure(ctx, setting)
 				return err
@@ -371,7 +390,7 @@ func (m *measurement[T]) compare(ctx context.Context, settings []loader.Config) 
 		i := min(k, 2*n-1-k)
 		m.Progress(fmt.Sprintf("trial %d of %d: workers %d, prefetch %d", k+1, 2*n, settings[i].Workers, settings[i].Prefetch))
 		began := time.Now()
-		t, err := m.runTrial(ctx, settings[i])
+		t, err := m.runTrial(ctx, settings[i], m.StepTime)
 		if err != nil {
 			m.noteFailure(ctx, settings[i])
 			return false, err

@@ -27,7 +27,7 @@ func (m *measurement[T]) finishTuning(ctx context.Context, setting loader.Config
 	batches := loader.New(p.Plan(), p.Read, m.tuning)
 	steps := max(1, p.stepsUpTo(m.nextStep+1))
 
-	var simulation trial
+	simulation := trial{stepTime: m.StepTime}
 	stableSince := time.Now()
 	end := stableSince.Add(m.Time / tuningDivisor)
 	received, stableSteps := 0, 0
@@ -50,7 +50,7 @@ func (m *measurement[T]) finishTuning(ctx context.Context, setting loader.Config
 			}
 			stableSince, stableSteps = time.Now(), 0
 		}
-		simulation.simulateStep(ctx, m.StepTime)
+		simulation.simulateStep(ctx)
 	}
 	return setting, errNoMoreBatches
 }

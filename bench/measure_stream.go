@@ -1,10 +1,12 @@
 package bench
 
 import (
+	"cmp"
 	"context"
 	"math"
 	"time"
 
+	"github.com/shardfeed/shardfeed/internal/waiting/pace"
 	"github.com/shardfeed/shardfeed/pipeline"
 )
 
@@ -20,10 +22,10 @@ import (
 // is excluded too: prefetching has only just begun, so the consumer waits even if the lanes are fast enough.
 func (m *measurement[T]) readStream(ctx context.Context, p subject[T], t *trial) error {
 	var began, burstStart time.Time
-	var longestWait time.Duration
+	var longestWait, cpuBefore time.Duration
 	var before pipeline.Stats
 	bursts, warmUpBursts := 0, 1
-	if m.StepTime > 0 {
+	if t.stepTime > 0 {
 		warmUpBursts = 2
 	}
 	requestedAt := time.Now()
@@ -44,18 +46,19 @@ func (m *measurement[T]) readStream(ctx context.Context, p subject[T], t *trial)
 		switch {
 		case isBoundary && began.IsZero():
 			began = requestedAt
-			before = p.Stats()
+			before, cpuBefore = p.Stats(), pace.CPUTime()
 			t.targetStepTime, t.actualStepTime = 0, 0
 		case isBoundary && requestedAt.Sub(began) > m.Time/trialDivisor:
 			t.elapsed = requestedAt.Sub(began)
 			t.stats = addStats(p.Stats(), before, -1)
 			t.stats.Wait = t.elapsed - t.stats.Work // includes the first wait, but not the last
+			t.cpu = cmp.Or(m.streamCPU, cpuUsage{pace.CPUTime() - cpuBefore, t.batches})
 			return nil
 		}
 		if !began.IsZero() {
 			t.addWait(wait)
 		}
-		t.simulateStep(ctx, m.StepTime)
+		t.simulateStep(ctx)
 		requestedAt = time.Now()
 	}
 	return errNoMoreBatches

@@ -17,8 +17,10 @@ import (
 // A trial holds the measurements from one timed run of a subject, with one worker count and prefetch depth.
 type trial struct {
 	setting        loader.Config
-	maxWorkers     int // Options.MaxWorkers, or 0 for no limit
+	maxWorkers     int           // Options.MaxWorkers, or 0 for no limit
+	stepTime       time.Duration // duration of one simulated training step
 	stats          pipeline.Stats
+	cpu            cpuUsage
 	elapsed        time.Duration
 	targetStepTime time.Duration // total intended duration of the simulated training steps
 	actualStepTime time.Duration // total actual duration of the simulated training steps
@@ -31,7 +33,7 @@ type trial struct {
 func (m *measurement[T]) newTrial(p subject[T]) trial {
 	setting := p.Prefetch()
 	setting.AutoWorkers = p.LoaderConfig().AutoWorkers
-	return trial{setting: setting, maxWorkers: m.adviceLimit}
+	return trial{setting: setting, maxWorkers: m.adviceLimit, stepTime: m.StepTime}
 }
 
 func (t *trial) rate() float64 { return float64(t.stats.Samples) / t.elapsed.Seconds() }
@@ -51,10 +53,10 @@ func (t *trial) addWait(wait time.Duration) {
 	}
 }
 
-// simulateStep simulates a training step by sleeping for duration, or until ctx is canceled. Timers fire late,
+// simulateStep simulates a training step by sleeping for t.stepTime, or until ctx is canceled. Timers fire late,
 // especially when the CPUs are busy, so later steps sleep less to compensate.
-func (t *trial) simulateStep(ctx context.Context, duration time.Duration) {
-	t.targetStepTime += duration
+func (t *trial) simulateStep(ctx context.Context) {
+	t.targetStepTime += t.stepTime
 	if t.targetStepTime <= t.actualStepTime {
 		return
 	}
@@ -70,7 +72,7 @@ func (t *trial) simulateStep(ctx context.Context, duration time.Duration) {
 // reading fails.
 func (m *measurement[T]) readFirstEpoch(ctx context.Context) (t trial, err error) {
 	peak := watchMemory()
-	began := time.Now()
+	began, cpuBefore := time.Now(), pace.CPUTime()
 	p, err := m.open(ctx, loader.Config{})
 	if err != nil {
 		peak()
@@ -84,6 +86,7 @@ func (m *measurement[T]) readFirstEpoch(ctx context.Context) (t trial, err error
 	})
 	err = m.firstEpochLoop(ctx, p, &t, began)
 	t.elapsed = time.Since(began)
+	t.cpu = cpuUsage{pace.CPUTime() - cpuBefore, t.batches}
 	t.peakMemory = peak()
 	err = errors.Join(err, p.Close())
 	t.stats = p.Stats()                     // read after Close, because background work is counted when it finishes
@@ -127,7 +130,7 @@ func (m *measurement[T]) firstEpochLoop(ctx context.Context, p subject[T], t *tr
 		if t.batches <= t.setting.Workers { // these batches have all waited for the first files
 			startupStats = p.Stats()
 		}
-		t.simulateStep(ctx, m.StepTime)
+		t.simulateStep(ctx)
 		if now.After(end) {
 			// Keep reading while downloads are the bottleneck: files arrive in bursts, so short trials would be
 			// meaningless.
@@ -145,7 +148,8 @@ func (m *measurement[T]) firstEpochLoop(ctx context.Context, p subject[T], t *tr
 }
 
 // runTrial opens the subject with the given setting, measures it for a fraction of the time limit, and closes it.
-func (m *measurement[T]) runTrial(ctx context.Context, setting loader.Config) (t trial, err error) {
+// Each batch is held for stepTime.
+func (m *measurement[T]) runTrial(ctx context.Context, setting loader.Config, stepTime time.Duration) (t trial, err error) {
 	peak := watchMemory()
 	defer func() { t.peakMemory = peak() }()
 	p, err := m.open(ctx, setting)
@@ -154,6 +158,7 @@ func (m *measurement[T]) runTrial(ctx context.Context, setting loader.Config) (t
 	}
 	defer func() { err = errors.Join(err, p.Close()) }()
 	t = m.newTrial(p)
+	t.stepTime = stepTime
 	if t.setting.Workers != setting.Workers || t.setting.Prefetch != setting.Prefetch {
 		return t, errors.New("bench: the pipeline was not opened with the requested Config.Workers and Config.Prefetch; " +
 			"the callback that opens the pipeline must not change these settings")
@@ -185,6 +190,7 @@ func (m *measurement[T]) read(ctx context.Context, p subject[T], t *trial) error
 
 	var began, requestedAt time.Time
 	var before pipeline.Stats
+	var cpuBefore cpuUsage
 	received := 0
 	for _, err := range batches.Epochs(ctx, m.nextStep/steps, m.nextStep%steps, math.MaxInt) {
 		if err != nil {
@@ -200,6 +206,7 @@ func (m *measurement[T]) read(ctx context.Context, p subject[T], t *trial) error
 			}
 			began = now
 			before = p.statsWith(batches)
+			cpuBefore = cpuUsage{pace.CPUTime(), int(fetched.Load())}
 		} else {
 			t.addWait(now.Sub(requestedAt))
 			t.elapsed = now.Sub(began)
@@ -207,10 +214,12 @@ func (m *measurement[T]) read(ctx context.Context, p subject[T], t *trial) error
 		wholeGroups := t.batches%group == 0 || t.targetStepTime > 2*duration // with long steps, whole groups would take too long
 		if t.elapsed > duration && wholeGroups {
 			t.stats = addStats(p.statsWith(batches), before, -1)
+			// The workers may have filled the prefetch queue meanwhile, so count the batches that they have fetched.
+			t.cpu = cpuUsage{pace.CPUTime() - cpuBefore.time, int(fetched.Load()) - cpuBefore.batches}
 			m.nextStep += received + inFlight // skip the prefetched rows too, because they are now cached
 			return nil
 		}
-		t.simulateStep(ctx, m.StepTime)
+		t.simulateStep(ctx)
 		requestedAt = time.Now()
 	}
 	return errNoMoreBatches
@@ -222,9 +231,11 @@ func summarizeTrials(trials ...trial) Speed {
 	s := Speed{Workers: setting.Workers, Prefetch: setting.Prefetch, AutoWorkers: setting.AutoWorkers}
 	var elapsed, stepTime time.Duration
 	var waits []float64
+	var cpu cpuUsage
 	for _, t := range trials {
 		s.Stats = addStats(t.stats, s.Stats, 1)
 		s.PeakMemory = max(s.PeakMemory, t.peakMemory)
+		cpu = cpuUsage{cpu.time + t.cpu.time, cpu.batches + t.cpu.batches}
 		elapsed += t.elapsed
 		stepTime += min(t.actualStepTime, t.targetStepTime)
 		waits = append(waits, t.waits...)
@@ -238,6 +249,7 @@ func summarizeTrials(trials ...trial) Speed {
 	s.MedianWait = time.Duration(median(waits))
 	s.P99Wait = time.Duration(quantile(waits, 0.99))
 	s.Busy = float64(stepTime) / float64(max(1, stepTime+s.Stats.Wait)) // Dividing by elapsed would count timer delays as idle time.
+	s.setCPU(cpu, trials[0].stepTime)
 	return s
 }
 

@@ -148,16 +148,21 @@ func (s Stats) cpuBoundAdvice(slowestStage string) string {
 // moreCoresAdvice suggests how to give CPU-bound workers more processing power.
 func (s Stats) moreCoresAdvice() string {
 	limit, usableCores := pace.WorkerLimit(s.Pace), cores.RankShare(s.localRanks)
+	neededCores := pace.CoresNeeded(s.Pace)
 	if limit > 0 {
-		usableCores = min(usableCores, limit)
+		usableCores, neededCores = min(usableCores, limit), min(neededCores, limit)
+	}
+	moreCores := "more cores"
+	if neededCores > 1 {
+		moreCores = fmt.Sprintf("at least %d idle cores", neededCores)
 	}
 	switch {
-	case s.Pace.Workers < usableCores:
+	case s.Pace.Workers < usableCores && neededCores <= usableCores:
 		return fmt.Sprintf("increase Config.Workers to %d", usableCores)
 	case limit == 0:
-		return "use more cores and increase Config.Workers to match"
+		return "use " + moreCores + " and increase Config.Workers to match"
 	case s.Pace.Workers < limit:
-		return fmt.Sprintf("use more cores and up to %d workers, which is the limit in Options.MaxWorkers", limit)
+		return fmt.Sprintf("use %s and up to %d workers, which is the limit in Options.MaxWorkers", moreCores, limit)
 	}
 	return fmt.Sprintf("Options.MaxWorkers limits the number of workers to %d, so use a faster machine", limit)
 }

@@ -24,9 +24,10 @@ type Report struct {
 	hidesDemand bool // whether Computing omits the time spent waiting for a core
 	autoWorkers bool // Settings.Auto
 	workerLimit int  // the most workers that advice may suggest, or 0 for no limit
+	coresNeeded int  // the cores that would keep up with the training loop, or 0 if unknown
 }
 
-// The next three functions are not methods, because package loader exports Report and its methods.
+// The next five functions are not methods, because package loader exports Report and its methods.
 
 // HasAutoWorkers reports whether the loader that r describes adds workers automatically.
 func HasAutoWorkers(r Report) bool { return r.autoWorkers }
@@ -37,6 +38,15 @@ func WorkerLimit(r Report) int { return r.workerLimit }
 // WithWorkerLimit returns a copy of r whose WorkerLimit is limit.
 func WithWorkerLimit(r Report, limit int) Report {
 	r.workerLimit = limit
+	return r
+}
+
+// CoresNeeded returns the number of cores that would keep up with the training loop, or 0 if it was not measured.
+func CoresNeeded(r Report) int { return r.coresNeeded }
+
+// WithCoresNeeded returns a copy of r whose CoresNeeded is cores.
+func WithCoresNeeded(r Report, cores int) Report {
+	r.coresNeeded = cores
 	return r
 }
 

@@ -35,7 +35,8 @@ func (d *dataOptions) addFlags(cmd *cobra.Command) {
 	f := cli.NewFlagSet()
 	f.StringVar(&d.path, "data", "", "dataset to measure: a file, directory, glob pattern or URL")
 	cli.StartGroup(f, "data", "Your own data")
-	f.DurationVar(&d.stepTime, "step-time", 0, "duration of a training step, such as 50ms; used to estimate accelerator utilization")
+	f.DurationVar(&d.stepTime, "step-time", 0, "duration of a training step, such as 50ms; used to estimate accelerator utilization "+
+		"and the cores that loading needs")
 	f.IntVar(&d.cfg.BatchSize, "batch-size", 64, "number of samples per batch")
 	f.IntVar(&d.cfg.Workers, "workers", 0, "number of batches to read concurrently in the first setting tested (0 means one per core)")
 	f.IntVar(&d.cfg.Prefetch, "prefetch", 0, "number of batches to prefetch in the first setting tested (0 means two per "+

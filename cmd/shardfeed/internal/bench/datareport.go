@@ -43,6 +43,8 @@ type dataSpeed struct {
 	MedianWait       float64 `json:"median_wait_seconds"`
 	P99Wait          float64 `json:"p99_wait_seconds"`
 	Busy             float64 `json:"busy,omitempty"`
+	CPUPerSample     float64 `json:"cpu_seconds_per_sample"`
+	Cores            float64 `json:"cores,omitempty"`
 	PeakMemory       int64   `json:"peak_memory_bytes"`
 	Bottleneck       string  `json:"bottleneck"`
 	Advice           string  `json:"advice"`
@@ -77,6 +79,8 @@ func newDataSpeed(cmd *cobra.Command, s bench.Speed) dataSpeed {
 		MedianWait:       s.MedianWait.Seconds(),
 		P99Wait:          s.P99Wait.Seconds(),
 		Busy:             s.Busy,
+		CPUPerSample:     s.CPUPerSample.Seconds(),
+		Cores:            s.Cores,
 		PeakMemory:       s.PeakMemory,
 		Bottleneck:       stage,
 		Advice:           cli.TranslateMessage(cmd, advice),
@@ -131,7 +135,7 @@ func (r dataResult) write(w io.Writer, asJSON bool) error {
 	out := tabwriter.NewWriter(w, 0, 8, 2, ' ', 0)
 	fmt.Fprintf(out, "%s, in batches of %d\n", printable.Line(r.Data), r.BatchSize)
 	fmt.Fprintf(out, "First batch after %s\n\n", formatSeconds(r.FirstBatch))
-	fmt.Fprint(out, "\tworkers\tprefetch\tsamples/s\tbytes/s\tmedian wait\t99 % wait\tpeak memory")
+	fmt.Fprint(out, "\tworkers\tprefetch\tsamples/s\tbytes/s\tmedian wait\t99 % wait\tCPU/sample\tpeak memory")
 	if r.StepTime > 0 {
 		fmt.Fprint(out, "\tbusy")
 	}
@@ -150,8 +154,9 @@ func (r dataResult) write(w io.Writer, asJSON bool) error {
 }
 
 func (r dataResult) writeRow(w io.Writer, name string, s dataSpeed) {
-	fmt.Fprintf(w, "%s\t%d\t%d\t%s\t%s\t%s\t%s\t%s", name, s.Workers, s.Prefetch, chart.FormatNumber(s.SamplesPerSecond),
-		disk.FormatSize(int64(s.BytesPerSecond)), formatSeconds(s.MedianWait), formatSeconds(s.P99Wait), disk.FormatSize(s.PeakMemory))
+	fmt.Fprintf(w, "%s\t%d\t%d\t%s\t%s\t%s\t%s\t%s\t%s", name, s.Workers, s.Prefetch, chart.FormatNumber(s.SamplesPerSecond),
+		disk.FormatSize(int64(s.BytesPerSecond)), formatSeconds(s.MedianWait), formatSeconds(s.P99Wait),
+		formatSeconds(s.CPUPerSample), disk.FormatSize(s.PeakMemory))
 	if r.StepTime > 0 {
 		fmt.Fprintf(w, "\t%.0f %%", 100*s.Busy)
 	}
@@ -171,7 +176,11 @@ func (r dataResult) writeAdvice(w io.Writer) {
 	if r.StepTime > 0 {
 		fmt.Fprintf(w, "With steps of %s, an accelerator would be busy %.0f %% of the time.\n", formatSeconds(r.StepTime), 100*best.Busy)
 	} else {
-		fmt.Fprintln(w, "No training step was simulated. Pass --step-time to see whether data loading keeps up with your training.")
+		fmt.Fprintln(w, "No training step was simulated. Pass --step-time to see whether data loading keeps up with your training, "+
+			"and how many cores it needs.")
+	}
+	if best.Cores > 0 && len(r.Settings) > 0 { // the first epoch's CPU time includes work that is done only once
+		fmt.Fprintf(w, "To keep up, data loading needs %.2f cores for each rank, in addition to those of the training loop.\n", max(0.01, best.Cores))
 	}
 	if r.Note != "" {
 		fmt.Fprintln(w, r.Note)
@@ -180,8 +189,11 @@ func (r dataResult) writeAdvice(w io.Writer) {
 		return
 	}
 	reason := "no other setting was clearly faster"
-	if best != r.Settings[0] {
-		reason = fmt.Sprintf("%.2f times as fast as the first setting", best.SamplesPerSecond/r.Settings[0].SamplesPerSecond)
+	switch given := r.Settings[0]; {
+	case r.StepTime > 0 && best.Workers < given.Workers:
+		reason = "more workers were no faster"
+	case best != given:
+		reason = fmt.Sprintf("%.2f times as fast as the first setting", best.SamplesPerSecond/given.SamplesPerSecond)
 	}
 	fmt.Fprintf(w, "\nUse --workers %d --prefetch %d: %s.\n", best.Workers, best.Prefetch, reason)
 	fmt.Fprintf(w, "  Go:     pipeline.Config{Workers: %d, Prefetch: %d}\n", best.Workers, best.Prefetch)
@@ -191,6 +203,8 @@ func (r dataResult) writeAdvice(w io.Writer) {
 // formatSeconds formats a duration with three significant digits and a suitable unit, such as "1.25 ms".
 func formatSeconds(seconds float64) string {
 	switch {
+	case seconds > 0 && seconds < 0.9995e-6:
+		return chart.FormatNumber(1e9*seconds) + " ns"
 	case seconds < 0.9995e-3:
 		return chart.FormatNumber(1e6*seconds) + " µs"
 	case seconds < 0.9995:

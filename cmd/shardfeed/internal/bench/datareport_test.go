@@ -38,3 +38,22 @@ func TestReportRecommendsFastestSetting(t *testing.T) {
 		}
 	}
 }
+
+func TestReportShowsCPUTimeAndCores(t *testing.T) {
+	given := bench.Speed{Workers: 2, Prefetch: 32, SamplesPerSecond: 1000, Busy: 1, CPUPerSample: 33 * time.Nanosecond, Cores: 0.0676}
+	best := given
+	best.Workers = 1
+	report := bench.Report{FirstPass: given, Settings: []bench.Speed{given, best}, Best: best}
+	result := newDataResult(Command(), "clicks", 4096, 2*time.Millisecond, report)
+	var out bytes.Buffer
+	requireNoError(t, result.write(&out, false))
+	requireNoError(t, result.write(&out, true))
+	for _, want := range []string{
+		" 33 ns ", "needs 0.07 cores for each rank", "Use --workers 1 --prefetch 32: more workers were no faster.",
+		`"cpu_seconds_per_sample":3.3e-8,"cores":0.0676`,
+	} {
+		if !strings.Contains(out.String(), want) {
+			t.Errorf("no %q in:\n%s", want, &out)
+		}
+	}
+}
