@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"github.com/shardfeed/shardfeed/trainer"
+	"github.com/shardfeed/shardfeed/trainer/nn/internal/simd"
 )
 
 // Sequential runs layers one after the other, as PyTorch's nn.Sequential.
@@ -197,7 +198,7 @@ func (l *Residual) Forward(p *Pass, x Matrix) (Matrix, error) {
 		return Matrix{}, err
 	}
 	y := p.allocOutput(&l.y, x.Rows, out)
-	add(y, main, shortcut)
+	simd.AddVectors(y.Data, main.Data, shortcut.Data)
 	p.release(main, x)
 	p.release(shortcut, x)
 	return y, nil
@@ -220,15 +221,6 @@ func (l *Residual) Backward(p *Pass, dy Matrix) (Matrix, error) {
 		return Matrix{}, err
 	}
 	l.dx = l.dx.Resize(main.Rows, main.Cols)
-	add(l.dx, main, shortcut)
+	simd.AddVectors(l.dx.Data, main.Data, shortcut.Data)
 	return l.dx, nil
-}
-
-// add stores the element-wise sum of a and b in dst, which may be one of them.
-func add(dst, a, b Matrix) {
-	sums := dst.Data
-	x, y := a.Data[:len(sums)], b.Data[:len(sums)]
-	for i := range sums {
-		sums[i] = x[i] + y[i]
-	}
 }

@@ -19,7 +19,8 @@ type MaxPool2D struct {
 
 	recomputer
 	x, y, dx Matrix
-	argmax   []int // index in x.Data of each window's maximum
+	windows  simd.Pooling // the windows of the last Forward
+	argmax   []int32      // index of each window's maximum within its channel
 }
 
 // OutputSize returns the height and width of an output image. A dimension is 0 if
@@ -42,6 +43,9 @@ func (l *MaxPool2D) outputShape(in shape) (shape, error) {
 		return shape{}, fmt.Errorf("layer MaxPool2D: invalid Stride %d or Padding %d: "+
 			"both must be non-negative, and Padding must be at most half of Size (%d)", l.Stride, l.Padding, l.Size)
 	}
+	if int64(l.Height)*int64(l.Width) > math.MaxInt32 {
+		return shape{}, fmt.Errorf("layer MaxPool2D: invalid input size %d×%d: an image must have fewer than 2^31 pixels", l.Height, l.Width)
+	}
 	channels, err := in.inferChannels(l.name(), l.Height, l.Width)
 	return imageShape(channels, height, width), err
 }
@@ -56,88 +60,17 @@ func (l *MaxPool2D) Forward(p *Pass, x Matrix) (Matrix, error) {
 	l.x = x
 	l.recordForward(p)
 	y := p.allocOutput(&l.y, x.Rows, out)
-	saveIndices := !p.isPooling() // inference with pooled buffers keeps nothing for a backward pass
-	l.findMaxima(y.Data, saveIndices)
-	return y, nil
-}
-
-// findMaxima writes the maximum of each pooling window to out. If saveIndices is true, it also records their positions
-// in l.argmax for the backward pass. Otherwise, l.argmax is only scratch memory for one line.
-func (l *MaxPool2D) findMaxima(out []float32, saveIndices bool) {
 	height, width := l.OutputSize()
-	stride, numIndices := l.stride(), width
-	if saveIndices {
-		numIndices = len(out)
+	l.windows = simd.Pooling{
+		Height: l.Height, Width: l.Width, OutHeight: height, OutWidth: width,
+		Size: l.Size, Stride: l.stride(), Padding: l.Padding,
 	}
-	l.argmax = slices.Grow(l.argmax[:0], numIndices)[:numIndices]
-	argmax := l.argmax
-	for plane := 0; len(out) > 0; plane += l.Height * l.Width {
-		for line := range height {
-			top := line*stride - l.Padding
-			from, to := plane+max(top, 0)*l.Width, plane+min(top+l.Size, l.Height)*l.Width
-			if l.Size == 2 && l.Padding == 0 {
-				pool2x2(out[:width], argmax, l.x.Data, from, l.Width, stride)
-			} else {
-				for i := range width {
-					left := i*stride - l.Padding
-					first, end := max(left, 0), min(left+l.Size, l.Width)
-					out[i], argmax[i] = windowMaximum(l.x.Data[:to], from+first, end-first, l.Width)
-				}
-			}
-			out = out[width:]
-			if saveIndices {
-				argmax = argmax[width:]
-			}
-		}
+	l.argmax = l.argmax[:0]
+	if !p.isPooling() { // inference with pooled buffers keeps nothing for a backward pass
+		l.argmax = slices.Grow(l.argmax, len(y.Data))[:len(y.Data)]
 	}
-}
-
-// windowMaximum returns the maximum of a window and its index in image. The window starts at image[corner], and extends
-// down to the last line of image.
-func windowMaximum(image []float32, corner, width, imageWidth int) (float32, int) {
-	best := candidateAt(image, corner)
-	for start := corner; start < len(image); start += imageWidth {
-		for i := start; i < start+width; i++ {
-			best = larger(best, candidateAt(image, i))
-		}
-	}
-	return best.value(), best.index
-}
-
-// pool2x2 is windowMaximum, unrolled for one line of the most common windows. The first starts at image[corner].
-func pool2x2(out []float32, argmax []int, image []float32, corner, imageWidth, stride int) {
-	for i := range out {
-		upper := larger(candidateAt(image, corner), candidateAt(image, corner+1))
-		lower := larger(candidateAt(image, corner+imageWidth), candidateAt(image, corner+imageWidth+1))
-		best := larger(upper, lower)
-		out[i], argmax[i] = best.value(), best.index
-		corner += stride
-	}
-}
-
-// candidate is a value in a pooling window. Storing it as an integer lets the compiler choose between candidates with
-// conditional moves, instead of unpredictable branches.
-type candidate struct {
-	bits  uint32
-	index int
-}
-
-func candidateAt(image []float32, index int) candidate {
-	return candidate{math.Float32bits(image[index]), index}
-}
-
-func (c candidate) value() float32 { return math.Float32frombits(c.bits) }
-
-// larger returns next if it is larger than best or is NaN, and best otherwise.
-func larger(best, next candidate) candidate {
-	v := next.value()
-	if v > best.value() {
-		best = next
-	}
-	if isNaN := v != v; isNaN {
-		best = next
-	}
-	return best
+	l.windows.Maxima(y.Data, l.argmax, x.Data)
+	return y, nil
 }
 
 // Backward returns dy at the indexes of the maxima, and 0 elsewhere. If a
@@ -147,10 +80,7 @@ func (l *MaxPool2D) Backward(_ *Pass, dy Matrix) (Matrix, error) {
 		return Matrix{}, err
 	}
 	l.dx = l.dx.Resize(l.x.Rows, l.x.Cols)
-	clear(l.dx.Data)
-	for i, at := range l.argmax {
-		l.dx.Data[at] += dy.Data[i]
-	}
+	l.windows.Gradient(l.dx.Data, dy.Data, l.argmax)
 	return l.dx, nil
 }
 

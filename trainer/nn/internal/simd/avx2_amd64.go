@@ -18,6 +18,12 @@ func addAVX2(dst, src *float32, dstStride, srcStride, rows, cols int)
 //go:noescape
 func copyEvenColumnsAVX2(dst, src *float32, dstStride, srcStride, rows, cols int)
 
+// maximaAVX2 computes lines output lines of a plane, which vectorLines must allow. top is the input line at which the
+// first windows start; it is negative in the padding. argmax may be nil.
+//
+//go:noescape
+func maximaAVX2(p *Pooling, y *float32, argmax []int32, plane *float32, top, lines int)
+
 // In the remaining functions, the sizes must be multiples of vectorLen.
 
 //go:noescape
@@ -28,6 +34,9 @@ func reluAVX2(y, x *float32, n int)
 
 //go:noescape
 func reluGradientAVX2(dx, dy, y *float32, n int)
+
+//go:noescape
+func addVectorsAVX2(sums, a, b *float32, n int)
 
 //go:noescape
 func divideBytesAVX2(y *float32, x *uint8, n int, divisor float32)

@@ -29,6 +29,18 @@ func ReLUGradient(dx, dy, y []float32) {
 	}
 }
 
+// AddVectors sets sums to a + b. sums may be the same slice as a or b.
+func AddVectors(sums, a, b []float32) {
+	a, b = a[:len(sums)], b[:len(sums)]
+	done := wholeVectors(len(sums))
+	if done > 0 {
+		addVectorsAVX2(&sums[0], &a[0], &b[0], done)
+	}
+	for i := done; i < len(sums); i++ {
+		sums[i] = a[i] + b[i]
+	}
+}
+
 // ScalePixels sets y to pixels/255.
 func ScalePixels(y []float32, pixels []uint8) {
 	pixels = pixels[:len(y)]

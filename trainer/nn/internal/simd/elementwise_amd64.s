@@ -42,6 +42,24 @@ next:
 	VZEROUPPER
 	RET
 
+// func addVectorsAVX2(sums, a, b *float32, n int)
+TEXT ·addVectorsAVX2(SB), NOSPLIT, $0-32
+	MOVQ sums+0(FP), DI
+	MOVQ a+8(FP), SI
+	MOVQ b+16(FP), BX
+	MOVQ n+24(FP), CX
+	XORQ AX, AX
+
+next:
+	VMOVUPS (SI)(AX*4), Y0
+	VADDPS  (BX)(AX*4), Y0, Y0
+	VMOVUPS Y0, (DI)(AX*4)
+	ADDQ    $8, AX
+	CMPQ    AX, CX
+	JLT     next
+	VZEROUPPER
+	RET
+
 // func divideBytesAVX2(y *float32, x *uint8, n int, divisor float32)
 TEXT ·divideBytesAVX2(SB), NOSPLIT, $0-28
 	MOVQ         y+0(FP), DI

@@ -102,6 +102,12 @@ func TestElementwiseFunctions(t *testing.T) {
 		ReLUGradient(got[:n], dy, y)
 		checkEqual(t, "ReLUGradient", got, want)
 
+		for i, v := range x {
+			want[i] = v + dy[i]
+		}
+		AddVectors(got[:n], x, dy)
+		checkEqual(t, "AddVectors", got, want)
+
 		for i := range pixels {
 			pixels[i] = uint8(r.Uint32())
 			want[i] = float32(pixels[i]) / 255
