@@ -79,6 +79,10 @@ func (g *blockedGemm) computeBlock(p *Product, index, thread int) {
 	blocksAcross := ceilDiv(p.N, g.blockCols)
 	top, left := index/blocksAcross*g.blockRows, index%blocksAcross*g.blockCols
 	bottom, cols := min(top+g.blockRows, p.M), min(g.blockCols, p.N-left)
+	if isSingleRow(p) {
+		multiplySingleRow(p, left, left+cols)
+		return
+	}
 	c, mode := simd.Strided{Data: p.C, Stride: p.N}, p.Mode
 	for from, step := 0, depthStep(p.K); from < p.K; from += step {
 		depth := min(step, p.K-from)
