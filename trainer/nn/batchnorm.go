@@ -130,7 +130,7 @@ func (l *BatchNorm) Forward(p *Pass, x Matrix) (Matrix, error) {
 	l.x = x
 	l.recordForward(p)
 	l.gradient.reset(p)
-	y := p.allocOutput(&l.y, x.Rows, out)
+	y := p.allocElementwiseOutput(&l.y, x, out)
 	l.usedBatchStats = p.Train && !l.Frozen
 	if l.usedBatchStats {
 		l.computeMoments()

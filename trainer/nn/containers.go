@@ -52,6 +52,7 @@ func (l *Sequential) Forward(p *Pass, x Matrix) (Matrix, error) {
 		p.numNested++
 		p.Layer = -p.numNested
 		l.layerIDs = append(l.layerIDs, p.Layer)
+		p.allowOverwrite(x, input)
 		y, err := l.xs.forward(p, l.Net, i, x)
 		if err != nil {
 			return Matrix{}, err
@@ -197,9 +198,10 @@ func (l *Residual) Forward(p *Pass, x Matrix) (Matrix, error) {
 	if err != nil {
 		return Matrix{}, err
 	}
-	y := p.allocOutput(&l.y, x.Rows, out)
+	p.allowOverwrite(main, x)
+	y := p.allocElementwiseOutput(&l.y, main, out)
 	simd.AddVectors(y.Data, main.Data, shortcut.Data)
-	p.release(main, x)
+	p.release(main, x, y)
 	p.release(shortcut, x)
 	return y, nil
 }

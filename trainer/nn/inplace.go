@@ -2,7 +2,7 @@ package nn
 
 // inputCopies holds a private copy of the x or dy argument for each custom layer, so that the layer may modify it in
 // place. The original must stay intact, because it may be the batch itself, a ReLU's saved output, or the input to
-// both paths of a Residual. Built-in layers never modify their arguments, and need no copy.
+// both paths of a Residual. Built-in layers modify only what Pass.allowOverwrite permits, and need no copy.
 type inputCopies []Matrix // indexed by layer
 
 // copyIfCustom returns the matrix to pass to net[i]: m itself for a built-in layer, or a copy of m for a custom

@@ -160,7 +160,7 @@ func (l *ReLU) Forward(p *Pass, x Matrix) (Matrix, error) {
 	}
 	l.isOverwritten = false
 	l.recordForward(p)
-	y := p.allocOutput(&l.y, x.Rows, out)
+	y := p.allocElementwiseOutput(&l.y, x, out)
 	simd.ReLU(y.Data, x.Data)
 	return y, nil
 }

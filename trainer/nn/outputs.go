@@ -1,6 +1,10 @@
 package nn
 
-import "github.com/shardfeed/shardfeed/trainer/nn/internal/gemm"
+import (
+	"slices"
+
+	"github.com/shardfeed/shardfeed/trainer/nn/internal/gemm"
+)
 
 // outputPool holds the buffers that layers share during inference. In training, each layer keeps its output for the
 // backward pass. In inference, an output is needed only until the next layer has run, so a few buffers suffice for
@@ -9,10 +13,11 @@ import "github.com/shardfeed/shardfeed/trainer/nn/internal/gemm"
 // Only built-in models and containers release buffers, so a layer gets a pooled buffer only when one of them calls it
 // directly. Custom layers never receive pooled buffers, and may therefore retain the outputs of their nested layers.
 type outputPool struct {
-	isEnabled bool // whether the current layer may return a pooled buffer
-	buffers   []outputBuffer
-	conv      convScratch
-	mul       gemm.Multiplier // shared by all layers; borrowed from the first layer that needs one
+	isEnabled    bool // whether the current layer may return a pooled buffer
+	buffers      []outputBuffer
+	overwritable Matrix // the current layer's input, if it is a pooled buffer that nothing reads afterwards
+	conv         convScratch
+	mul          gemm.Multiplier // shared by all layers; borrowed from the first layer that needs one
 }
 
 type outputBuffer struct {
@@ -23,6 +28,7 @@ type outputBuffer struct {
 // reset marks all buffers as free, in preparation for a new forward pass.
 func (o *outputPool) reset() {
 	o.isEnabled = false
+	o.overwritable = Matrix{}
 	o.mul = nil
 	for i := range o.buffers {
 		o.buffers[i].inUse = false
@@ -90,6 +96,20 @@ func (p *Pass) release(m Matrix, keep ...Matrix) {
 	}
 }
 
+// allowOverwrite lets the next layer write its output over its input x, unless x is not pooled or keep uses the same
+// buffer.
+func (p *Pass) allowOverwrite(x, keep Matrix) {
+	if !p.isInference() {
+		return
+	}
+	pool := &p.trace.pool
+	pool.overwritable = Matrix{}
+	isPooled := slices.ContainsFunc(pool.buffers, func(b outputBuffer) bool { return sameMemory(x, b.Matrix) })
+	if isPooled && !sameMemory(x, keep) {
+		pool.overwritable = x
+	}
+}
+
 func sameMemory(a, b Matrix) bool {
 	return len(a.Data) > 0 && len(b.Data) > 0 && &a.Data[0] == &b.Data[0]
 }
@@ -105,4 +125,14 @@ func (p *Pass) allocOutput(layerBuf *Matrix, rows int, s shape) (y Matrix) {
 	}
 	p.recordShape(y, s)
 	return y
+}
+
+// allocElementwiseOutput is allocOutput for a layer that computes each output value from the value of x at the same
+// position. It returns x itself if that may be overwritten, which saves memory traffic.
+func (p *Pass) allocElementwiseOutput(layerBuf *Matrix, x Matrix, s shape) Matrix {
+	if !p.isPooling() || !sameMemory(x, p.trace.pool.overwritable) {
+		return p.allocOutput(layerBuf, x.Rows, s)
+	}
+	p.recordShape(x, s)
+	return x
 }

@@ -105,7 +105,9 @@ func (l *twoBranchLayer) Forward(p *nn.Pass, x nn.Matrix) (nn.Matrix, error) {
 func randomLayers(r *rand.Rand, depth int) (net []nn.Layer) {
 	for range r.IntN(4) {
 		switch kind := r.IntN(4 + 3*min(depth, 1)); kind {
-		case 0, 1:
+		case 0:
+			net = append(net, &nn.BatchNorm{Name: string(rune(0x4e00 + r.IntN(1<<14))), Channels: 4})
+		case 1:
 			net = append(net, &nn.Linear{Name: string(rune(0x4e00 + r.IntN(1<<14))), In: 4, Out: 4})
 		case 2:
 			net = append(net, new(nn.ReLU))
@@ -141,6 +143,21 @@ func TestBufferReuseDoesNotChangeLogits(t *testing.T) {
 				t.Fatalf("seed %d, %d rows: got %v, want %v, error %v", seed, rows, got, want.Data, err)
 			}
 		}
+	}
+}
+
+// In inference, ReLU overwrites the output of the layer before it, but it must not overwrite the batch.
+func TestInferenceLeavesBatchUnchanged(t *testing.T) {
+	model := newInferenceModel(t, []nn.Layer{&nn.Dropout{P: 0.5}, new(nn.ReLU), &nn.Linear{Name: "fc", In: 2, Out: 2}})
+	b, err := batch.From(batch.Step{Samples: []int{0}}, batch.Values("image", []float32{-1, 2}, 2))
+	if err != nil {
+		t.Fatal(err)
+	}
+	if _, err := model.Logits(t.Context(), b, nil); err != nil {
+		t.Fatal(err)
+	}
+	if got := batch.View[float32](b.Column("image")); !slices.Equal(got, []float32{-1, 2}) {
+		t.Errorf("the batch contains %v, want [-1 2]", got)
 	}
 }
 

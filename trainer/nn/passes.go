@@ -185,6 +185,7 @@ func (m *runner) forward(net []Layer, x Matrix, inShape shape) (Matrix, error) {
 	m.pass.recordShape(x, inShape)
 	for i := range net {
 		m.pass.Layer = i
+		m.pass.allowOverwrite(x, Matrix{})
 		y, err := m.xs.forward(&m.pass, net, i, x)
 		if err != nil {
 			return Matrix{}, err

@@ -2,7 +2,7 @@ package simd
 
 import "math"
 
-// ReLU sets y to max(x, 0). A NaN stays NaN.
+// ReLU sets y to max(x, 0). A NaN stays NaN. y may be the same slice as x.
 func ReLU(y, x []float32) {
 	x = x[:len(y)]
 	done := wholeVectors(len(y))

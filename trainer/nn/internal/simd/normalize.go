@@ -37,7 +37,7 @@ func CenteredDot(x, y []float32, xCenter, yCenter float64) float64 {
 	return sums.total()
 }
 
-// Normalize sets y to (x-mean)·scale + shift.
+// Normalize sets y to (x-mean)·scale + shift. y may be the same slice as x.
 func Normalize(y, x []float32, mean, scale, shift float32) {
 	x = x[:len(y)]
 	done := wholeVectors(len(y))
