@@ -12,6 +12,7 @@ import (
 	"github.com/shardfeed/shardfeed/internal/base/fault"
 	"github.com/shardfeed/shardfeed/internal/remote/redact"
 	"github.com/shardfeed/shardfeed/internal/value/coltype"
+	"github.com/shardfeed/shardfeed/shards/internal/scan"
 	"github.com/shardfeed/shardfeed/shards/typed"
 )
 
@@ -85,11 +86,7 @@ func DeclaredInFiles(path string, opts Options) []coltype.Type {
 		return nil
 	}
 	warn, subject := opts.withDefaults().Warn, "which types the files of "+redact.Path(path)+" declare"
-	opts.Whole, opts.Nulls, opts.Checksums = true, true, false
-	opts.Matrices, opts.Fill, opts.FillText, opts.Pad, opts.Categories, opts.MaxLength = nil, nil, nil, nil, nil, 0
-	opts.Alloc, opts.Unread, opts.Progress, opts.Skipped, opts.Warn = nil, nil, nil, nil, func(string) {}
-	opts.Types = maps.Clone(opts.Types)
-	maps.DeleteFunc(opts.Types, func(_, name string) bool { return name == "category" })
+	opts = opts.forDeclaredTypes()
 	whole, err := OpenStream(path, opts)
 	if err != nil {
 		fault.WarnIfUnchecked(warn, subject, err)
@@ -98,8 +95,7 @@ func DeclaredInFiles(path string, opts Options) []coltype.Type {
 	defer whole.Close()
 	types, err := whole.inner.DeclaredTypes()
 	fault.WarnIfUnchecked(warn, subject, err)
-	isUnknown := func(c Column) bool { return coltype.Find(types, c.Name, 0) == nil }
-	if err != nil || whole.head == nil || !slices.ContainsFunc(whole.head.columns, isUnknown) {
+	if err != nil || whole.head == nil || declaresAll(types, whole.head.columns) {
 		return types
 	}
 	opts.Whole = false
@@ -111,11 +107,46 @@ func DeclaredInFiles(path string, opts Options) []coltype.Type {
 	defer flat.Close()
 	units := flat.TimeUnits()
 	for _, key := range whole.head.columns {
-		if isUnknown(key) && flat.head != nil {
+		if coltype.Find(types, key.Name, 0) == nil && flat.head != nil {
 			types = append(types, inferKeyType(key.Name, flat.head.columns, flatColumnIndices(key.Name, flat.head.columns, whole.head.columns), units))
 		}
 	}
 	return types
+}
+
+// declaredForColumns is DeclaredInFiles for a caller that knows the dataset's columns. If the first file's schema
+// declares them all, it decodes no rows.
+func declaredForColumns(path string, opts Options, columns []Column) []coltype.Type {
+	if isPipe(path) {
+		return nil
+	}
+	if s, err := newStream(path, opts.forDeclaredTypes(), forStream, scan.Config{NoHead: true}); err == nil {
+		defer s.Close()
+		if types, err := s.inner.DeclaredTypes(); err == nil && declaresAll(types, columns) {
+			return types
+		}
+	}
+	return DeclaredInFiles(path, opts) // reports an error of the attempt above, if it persists
+}
+
+// declaresAll reports whether types has an entry for each of the columns.
+func declaresAll(types []coltype.Type, columns []Column) bool {
+	for i, c := range columns {
+		if coltype.Find(types, c.Name, i) == nil {
+			return false
+		}
+	}
+	return true
+}
+
+// forDeclaredTypes returns the options that read the files' keys unchanged, and without warnings or callbacks.
+func (o Options) forDeclaredTypes() Options {
+	o.Whole, o.Nulls, o.Checksums = true, true, false
+	o.Matrices, o.Fill, o.FillText, o.Pad, o.Categories, o.MaxLength = nil, nil, nil, nil, nil, 0
+	o.Alloc, o.Unread, o.Progress, o.Skipped, o.Warn = nil, nil, nil, nil, func(string) {}
+	o.Types = maps.Clone(o.Types)
+	maps.DeleteFunc(o.Types, func(_, name string) bool { return name == "category" })
+	return o
 }
 
 // isPipe reports whether path is a pipe or another special file that cannot be read twice.

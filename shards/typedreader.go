@@ -128,7 +128,12 @@ func (r *TypedReader) hasFlattenedFields() bool {
 func (r *TypedReader) chooseKeys(x *exactCopier) bool {
 	flat, whole := r.flat.columns, r.whole.columns
 	hasImages := slices.ContainsFunc(flat, func(c Column) bool { return c.Kind == "image" }) // avoid decoding images in both tables
-	inFiles := func() []coltype.Type { return DeclaredInFiles(x.path, x.wholeOpts) }
+	inFiles := func() []coltype.Type {
+		if x.hasRichTypes {
+			return declaredForColumns(x.path, x.wholeOpts, whole)
+		}
+		return DeclaredInFiles(x.path, x.wholeOpts)
+	}
 	for i, declared := range Declare(whole, r.flat.categories, inFiles) {
 		indices := flatColumnIndices(declared.Name, flat, whole)
 		isChanged := len(x.filledColumns(indices, flat)) > 0 || slices.ContainsFunc(indices, func(k int) bool { return x.padsOrTruncates(flat[k]) })

@@ -65,9 +65,9 @@ func (c *conversion) sourceBatches(tables []outputTable) iter.Seq[batch.Step] {
 		for _, t := range tables {
 			loopEnd := max(t.end, t.first+1) // run once even if t is empty
 			for first := t.first; first < loopEnd; first += c.layout.batchRows {
-				step := batch.Step{Index: index}
-				for row := first; row < min(first+c.layout.batchRows, t.end); row++ {
-					step.Samples = append(step.Samples, t.split.sourceRow(row))
+				step := batch.Step{Index: index, Samples: make([]int, min(c.layout.batchRows, t.end-first))}
+				for i := range step.Samples {
+					step.Samples[i] = t.split.sourceRow(first + i)
 				}
 				if !yield(step) {
 					return

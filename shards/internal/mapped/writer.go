@@ -8,6 +8,7 @@ import (
 	"math"
 	"os"
 	"slices"
+	"sort"
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/files/atomicdir"
@@ -189,7 +190,7 @@ func (w *Writer) writeBlock(columns []batch.Column, null []ipcfile.Null) error {
 		if keepTogether {
 			n = rows
 		} else if w.hasRagged && (w.recordSize.add(total).reaches(w.recordLimit) || w.shardSize.add(total).reaches(w.shardLimit)) {
-			n = 1 // any row may reach a byte limit
+			n = w.rowsUntilFull(columns, done, n)
 		}
 		added := size{rows: n}
 		for i := range columns {
@@ -217,6 +218,23 @@ func (w *Writer) writeBlock(columns []batch.Column, null []ipcfile.Null) error {
 		}
 	}
 	return nil
+}
+
+// rowsUntilFull returns how many of the n rows of columns that start at first belong to the current record batch: all
+// up to and including the row that reaches the byte limit of the record batch or the shard.
+func (w *Writer) rowsUntilFull(columns []batch.Column, first, n int) int {
+	room := min(w.recordLimit.bytes-w.recordSize.bytes, w.shardLimit.bytes-w.shardSize.bytes)
+	return 1 + sort.Search(n-1, func(last int) bool {
+		bytes := 0
+		for i := range columns {
+			items := last + 1
+			if c := &columns[i]; c.Ragged() {
+				items = int(c.Offsets[first+last+1] - c.Offsets[first])
+			}
+			bytes += items * w.sizes[i]
+		}
+		return bytes >= room
+	})
 }
 
 // Copy appends the rows listed in step.Samples from another table, preserving nulls.

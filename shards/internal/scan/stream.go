@@ -35,7 +35,7 @@ type Config struct {
 	// SavedSchema is nil, or the result of Stream.SaveSchema for the same files. If it is set, Open skips schema
 	// inference, and Stream.Head is nil.
 	SavedSchema *Known
-	// NoHead makes Open skip schema inference. Such a stream supports only Preview.
+	// NoHead makes Open skip schema inference. Such a stream supports only Preview and DeclaredTypes.
 	NoHead bool
 }
 

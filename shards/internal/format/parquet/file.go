@@ -107,7 +107,12 @@ func (f *file) read(
 	if len(f.meta.RowGroups) < maxCores { // too few row groups to keep all cores busy
 		cores = min(maxCores, len(leaves))
 	}
-	columns := make([]*columnReader, len(leaves))
+	pooled := columnReaderPool.Get().(*[]*columnReader)
+	for len(*pooled) < len(leaves) {
+		*pooled = append(*pooled, new(columnReader))
+	}
+	columns := slices.Clone((*pooled)[:len(leaves)]) // lets the readers of a wider table be freed
+	*pooled = columns
 	bodies := make([]*[]byte, cores)
 	size := 1.0
 	for i := range bodies {
@@ -115,7 +120,6 @@ func (f *file) read(
 	}
 	stored := f.meta.RowGroups[group].Columns
 	for i, leaf := range leaves {
-		columns[i] = columnReaderPool.Get().(*columnReader)
 		columns[i].reset(f.leaves[leaf], &pages[i], &stored[leaf].MetaData, bodies[i%cores])
 		columns[i].kept.isEnabled, columns[i].kept.dictionary = false, nil
 	}
@@ -132,10 +136,10 @@ func (f *file) read(
 		for _, b := range bodies {
 			bodyPool.Put(b)
 		}
-		for _, c := range slices.Backward(columns) { // in reverse, so that each column tends to get its own buffers back
+		for _, c := range columns {
 			c.in.Reset(nil)
-			columnReaderPool.Put(c)
 		}
+		columnReaderPool.Put(pooled)
 	}
 	return func(yield func([]arrow.Array, error) bool) {
 		left := f.numRows(group)
