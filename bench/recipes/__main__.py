@@ -20,6 +20,7 @@ from . import (
     clicks,
     drop_in,
     images,
+    operations,
     pace,
     packed_images,
     parquet,
@@ -45,11 +46,13 @@ from .recipe import Job
 MODULES = (
     *(shapes, starts, unchanged, images, remote, tokens, streams, remote_streams, packed_images),
     *(tables, clicks, parquet, user_code, annotated, restarts, drop_in, stored, preparing, waits, pace),
+    operations,
 )
 RECIPES = {recipe.name: recipe for module in MODULES for recipe in module.RECIPES}
 GROUPS = {
     **shapes.GROUPS,
     "waits": [recipe.name for recipe in waits.RECIPES + pace.RECIPES],
+    "operations": [recipe.name for recipe in operations.RECIPES],
     "pace": [recipe.name for recipe in pace.RECIPES],
 }
 INCOMPLETE = 3  # the exit status if shardfeed itself produced no result for a recipe

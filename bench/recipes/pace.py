@@ -81,11 +81,11 @@ def io_bound_loops(dataset: Factory, **options: Any) -> dict[str, Work]:
     }
 
 
-def build_go(job: Job, folder: Path) -> None:
+def build_go(job: Job, folder: Path, program: str = "slowsamples") -> None:
     try:
-        subprocess.run(["go", "build", "-o", folder.resolve(), "./bench/slowsamples"], cwd=SOURCE, check=True)
+        subprocess.run(["go", "build", "-o", folder.resolve(), f"./bench/{program}"], cwd=SOURCE, check=True)
     except (OSError, subprocess.CalledProcessError) as error:
-        raise Failure(f"failed to build bench/slowsamples: {error}") from error
+        raise Failure(f"failed to build bench/{program}: {error}") from error
 
 
 def go_loops(ranks: int) -> dict[str, Work]:

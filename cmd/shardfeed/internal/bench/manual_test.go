@@ -60,6 +60,7 @@ func TestPerformancePage(t *testing.T) {
 			"other data": m.speedupTable(t, otherDataRows),
 			"loader":     m.speedupTable(t, loaderRows),
 			"go":         m.speedupTable(t, goRows),
+			"operations": m.speedupTable(t, operationRows),
 			"origins":    m.originList(overviewOrigin),
 		},
 		"../../README.md":       {"headlines": m.headlineTable(t, overview)},
@@ -153,6 +154,20 @@ var goRows = []speedupRow{
 	{recipe: "structs, text, parquet-go", work: "cached Parquet rows as shuffled structs with strings and lists"},
 	{recipe: "structs, chats, parquet-go", work: "cached Parquet rows as shuffled structs with lists of chat messages"},
 	{recipe: "structs, boxes, parquet-go", work: "cached Parquet rows as shuffled structs with lists of numeric structs"},
+}
+
+var operationRows = []speedupRow{
+	{recipe: "go-resnet18-inference", work: "ResNet-18 inference on 8 images"},
+	{recipe: "go-mlp-row", work: "MLP inference on one row"},
+	{recipe: "go-max-pool", work: "3×3 max pooling, forward and backward"},
+	{recipe: "go-progressive-jpeg", work: "progressive JPEG images, center crop"},
+	{recipe: "go-small-png", work: "32×32 PNG images"},
+	{recipe: "go-weighted-order", work: "a weighted order of 10M samples"},
+	{recipe: "go-bucketed-order", work: "a bucketed order of 2M samples"},
+	{recipe: "go-large-rows", work: "`pipeline.Own` with rows of 150 KB"},
+	{recipe: "go-checkpoint-save", work: "saving a checkpoint of 80 MB"},
+	{recipe: "go-checkpoint-load", work: "loading a checkpoint of 80 MB"},
+	{recipe: "go-convert-parquet", work: "`shardfeed convert` of 200,000 Parquet rows"},
 }
 
 // systemNames maps the loader names in results.json to the names displayed in the documentation.
