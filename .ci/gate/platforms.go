@@ -45,6 +45,7 @@ func (p *plan) testArm64() {
 	p.addAfterBuild(uncachedGoTest("arm64", command+arm64KernelPackages, goInputs(arm64KernelPackages)))
 	p.addAfterBuild(uncachedGoTest("arm64-resizing", command+"-run Kernel ./shards/images", goInputs("./shards/images")))
 	p.addAfterBuild(uncachedGoTest("arm64-gemm", command+"-run Kernel ./trainer/nn/internal/gemm", goInputs("./trainer/nn/internal/gemm")))
+	p.addAfterBuild(uncachedGoTest("arm64-winograd", command+"./trainer/nn/internal/winograd", goInputs("./trainer/nn/internal/winograd")))
 	p.addAfterBuild(uncachedGoTest("arm64-optimizers", command+"./trainer/optim", goInputs("./trainer/optim")))
 	p.addAfterBuild(uncachedGoTest("arm64-repeats", command+arm64NightlyPackages, goInputs(arm64NightlyPackages)).nightlyOnly())
 	p.addAfterBuild(uncachedGoTest("arm64-baselines",

@@ -11,11 +11,17 @@ import (
 	"github.com/shardfeed/shardfeed/trainer"
 	"github.com/shardfeed/shardfeed/trainer/nn/internal/gemm"
 	"github.com/shardfeed/shardfeed/trainer/nn/internal/simd"
+	"github.com/shardfeed/shardfeed/trainer/nn/internal/winograd"
 )
 
 // Conv2D is a two-dimensional convolution, as PyTorch's nn.Conv2d. Its
 // parameters are Name.weight, of shape [Out In Kernel Kernel], and Name.bias,
 // of shape [Out], unless NoBias is set.
+//
+// 3×3 convolutions with a stride of 1 use Winograd's algorithm, unless they have few
+// channels or small images. The choice depends only on the layer's fields. The
+// algorithm's relative error is about 1e-6. With it, a NaN or an infinity in the input
+// can turn outputs up to four pixels away into NaN.
 type Conv2D struct {
 	Name          string
 	In, Out       int  // number of input and output channels
@@ -30,6 +36,7 @@ type Conv2D struct {
 	useFanOutInit bool // whether to use Kaiming fan-out initialization, as torchvision's ResNets do
 	x, y, dx      Matrix
 	convScratch
+	team *gemm.Team // computes the products of Winograd's algorithm
 }
 
 // convScratch holds the scratch matrices with which Conv2D computes a convolution as a matrix product: cols is the
@@ -60,6 +67,21 @@ func (l *Conv2D) outputArea() int { h, w := l.Size(); return h * w }
 
 // fanIn returns the number of input values that contribute to each output value.
 func (l *Conv2D) fanIn() int { return l.In * l.Kernel * l.Kernel }
+
+// asWinograd describes the layer for Winograd's algorithm, and reports whether to use it. The choice must depend only
+// on the layer's shape, so that a sample's output is the same in any batch, and with any CPU and number of threads.
+func (l *Conv2D) asWinograd() (conv winograd.Conv, ok bool) {
+	conv = winograd.Conv{In: l.In, Out: l.Out, Height: l.Height, Width: l.Width, Padding: l.Padding}
+	return conv, l.Kernel == 3 && l.stride() == 1 && conv.IsFaster()
+}
+
+// winogradTeam returns l.team, which it creates on first use.
+func (l *Conv2D) winogradTeam() *gemm.Team {
+	if l.team == nil {
+		l.team = gemm.NewTeam(l.multiplier())
+	}
+	return l.team
+}
 
 // Params returns the weight and, unless NoBias is set, the bias.
 func (l *Conv2D) Params() []*trainer.Param {
@@ -120,6 +142,14 @@ func (l *Conv2D) Forward(p *Pass, x Matrix) (Matrix, error) {
 	l.recordForward(p)
 	y := p.allocOutput(&l.y, x.Rows, out)
 	weight := l.Params()[0].Value.Host
+	var biases []float32
+	if !l.NoBias {
+		biases = l.params[1].Value.Host
+	}
+	if conv, ok := l.asWinograd(); ok {
+		conv.Forward(l.winogradTeam(), y.Data, x.Data, weight, biases)
+		return y, nil
+	}
 	for chunk := range l.chunks {
 		l.unfold(chunk)
 		l.byChannel = gemm.Grow(l.byChannel, l.Out*chunk.pixels())
@@ -127,10 +157,8 @@ func (l *Conv2D) Forward(p *Pass, x Matrix) (Matrix, error) {
 			Layout: gemm.NN, C: l.byChannel, A: weight, B: l.cols,
 			M: l.Out, N: chunk.pixels(), K: l.fanIn(),
 		})
-		if !l.NoBias {
-			for channel, bias := range l.params[1].Value.Host {
-				vek32.AddNumber_Inplace(l.byChannel[channel*chunk.pixels():][:chunk.pixels()], bias)
-			}
+		for channel, bias := range biases {
+			vek32.AddNumber_Inplace(l.byChannel[channel*chunk.pixels():][:chunk.pixels()], bias)
 		}
 		l.groupBySample(y, chunk)
 	}
@@ -156,6 +184,10 @@ func (l *Conv2D) Gradient(dy Matrix) {
 	if weight.Role != trainer.Trained {
 		return
 	}
+	if conv, ok := l.asWinograd(); ok {
+		conv.AddWeightGradient(l.winogradTeam(), weight.Grad.Host, l.x.Data, dy.Data[:l.x.Rows*l.Out*area])
+		return
+	}
 	for chunk := range l.chunks {
 		l.unfold(chunk)
 		l.groupByChannel(dy, chunk)
@@ -172,6 +204,10 @@ func (l *Conv2D) Backward(_ *Pass, dy Matrix) (Matrix, error) {
 		return Matrix{}, err
 	}
 	l.dx = l.dx.Resize(dy.Rows, l.In*l.Height*l.Width)
+	if conv, ok := l.asWinograd(); ok {
+		conv.Backward(l.winogradTeam(), l.dx.Data, dy.Data, l.params[0].Value.Host)
+		return l.dx, nil
+	}
 	clear(l.dx.Data)
 	for chunk := range l.chunks {
 		l.groupByChannel(dy, chunk)

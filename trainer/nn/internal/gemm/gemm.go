@@ -47,7 +47,10 @@ type Engine struct {
 	setThreads func(int) // sets the number of threads used for each multiplication
 }
 
-var selectedEngine atomic.Pointer[Engine]
+var (
+	selectedEngine  atomic.Pointer[Engine]
+	selectedThreads atomic.Int64
+)
 
 // Use selects the Engine that Current returns; see nn.SetBLAS. If the machine
 // doesn't support it, Use returns an error and changes nothing.
@@ -58,6 +61,7 @@ func Use(name string, threads int) error {
 	}
 	e.setThreads(max(1, threads))
 	selectedEngine.Store(e)
+	selectedThreads.Store(int64(threads))
 	return nil
 }
 

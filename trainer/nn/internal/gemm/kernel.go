@@ -14,15 +14,15 @@ import (
 type kernel struct {
 	name       string // the instruction set
 	rows, cols int    // the size of a tile
-	// assembly computes c = a·b, or c += a·b if accumulate is set. a is rows×depth, and b is depth×cols and
-	// contiguous.
-	assembly func(c, a, b *float32, cStride, aStride, depth int, accumulate bool)
+	// assembly computes c = a·b, or c += a·b if accumulate is set. a is rows×depth, and aStep is the distance
+	// between its columns. b is depth×cols and contiguous.
+	assembly func(c, a, b *float32, cStride, aStride, aStep, depth int, accumulate bool)
 }
 
 // multiply computes one tile, after checking that the assembly will stay within the bounds of its operands.
 func (k *kernel) multiply(c, a simd.Strided, b []float32, depth int, mode Mode) {
 	_ = b[depth*k.cols-1]
-	k.assembly(c.Pointer(k.rows, k.cols), a.Pointer(k.rows, depth), &b[0], c.Stride, a.Stride, depth, mode == Accumulate)
+	k.assembly(c.Pointer(k.rows, k.cols), a.Pointer(k.rows, depth), &b[0], c.Stride, a.Stride, 1, depth, mode == Accumulate)
 }
 
 // vek returns an Engine that uses the fastest kernel that the CPU supports.

@@ -13,6 +13,6 @@ func supportedKernels() (kernels []kernel) {
 	return kernels
 }
 
-func tileAVX512(c, a, b *float32, cStride, aStride, depth int, accumulate bool)
+func tileAVX512(c, a, b *float32, cStride, aStride, aStep, depth int, accumulate bool)
 
-func tileAVX2(c, a, b *float32, cStride, aStride, depth int, accumulate bool)
+func tileAVX2(c, a, b *float32, cStride, aStride, aStep, depth int, accumulate bool)

@@ -9,12 +9,14 @@
 //	BX      the current row of b
 //	CX      the remaining depth
 //	R10     the next row of c to prefetch
+//	R11     the distance between columns of a, in bytes
 //
 // The macros depend on VECTOR_BYTES, XOR, A_VALUE, B_LEFT and B_RIGHT, which each kernel defines.
 
 #define COMPUTE_ADDRESSES \
 	SHLQ $2, DX         \
 	SHLQ $2, R8         \
+	SHLQ $2, R11        \
 	LEAQ (R8)(R8*2), R9 \
 	LEAQ (SI)(R8*4), AX \
 	MOVQ DI, R10
@@ -58,14 +60,15 @@
 	do((AX)(R8*2), Z12, Z13) \
 	do((AX)(R9*1), Z14, Z15)
 
-// func tileAVX512(c, a, b *float32, cStride, aStride, depth int, accumulate bool)
-TEXT ·tileAVX512(SB), NOSPLIT, $0-49
+// func tileAVX512(c, a, b *float32, cStride, aStride, aStep, depth int, accumulate bool)
+TEXT ·tileAVX512(SB), NOSPLIT, $0-57
 	MOVQ c+0(FP), DI
 	MOVQ a+8(FP), SI
 	MOVQ b+16(FP), BX
 	MOVQ cStride+24(FP), DX
 	MOVQ aStride+32(FP), R8
-	MOVQ depth+40(FP), CX
+	MOVQ aStep+40(FP), R11
+	MOVQ depth+48(FP), CX
 	COMPUTE_ADDRESSES
 	FOR_8_ROWS(BEGIN_ROW)
 	PCALIGN $32
@@ -77,12 +80,12 @@ next:
 	PREFETCHT0 1088(BX)
 	FOR_8_ROWS(MULTIPLY_ROW)
 	ADDQ $128, BX
-	ADDQ $4, SI
-	ADDQ $4, AX
+	ADDQ R11, SI
+	ADDQ R11, AX
 	DECQ CX
 	JNZ  next
 
-	CMPB accumulate+48(FP), $0
+	CMPB accumulate+56(FP), $0
 	JEQ  overwrite
 	FOR_8_ROWS(ACCUMULATE_ROW)
 	VZEROUPPER
@@ -112,14 +115,15 @@ overwrite:
 	do((AX), Y8, Y9)       \
 	do((AX)(R8*1), Y10, Y11)
 
-// func tileAVX2(c, a, b *float32, cStride, aStride, depth int, accumulate bool)
-TEXT ·tileAVX2(SB), NOSPLIT, $0-49
+// func tileAVX2(c, a, b *float32, cStride, aStride, aStep, depth int, accumulate bool)
+TEXT ·tileAVX2(SB), NOSPLIT, $0-57
 	MOVQ c+0(FP), DI
 	MOVQ a+8(FP), SI
 	MOVQ b+16(FP), BX
 	MOVQ cStride+24(FP), DX
 	MOVQ aStride+32(FP), R8
-	MOVQ depth+40(FP), CX
+	MOVQ aStep+40(FP), R11
+	MOVQ depth+48(FP), CX
 	COMPUTE_ADDRESSES
 	FOR_6_ROWS(BEGIN_ROW)
 	PCALIGN $32
@@ -129,12 +133,12 @@ next:
 	VMOVUPS 32(BX), B_RIGHT
 	FOR_6_ROWS(MULTIPLY_ROW)
 	ADDQ $64, BX
-	ADDQ $4, SI
-	ADDQ $4, AX
+	ADDQ R11, SI
+	ADDQ R11, AX
 	DECQ CX
 	JNZ  next
 
-	CMPB accumulate+48(FP), $0
+	CMPB accumulate+56(FP), $0
 	JEQ  overwrite
 	FOR_6_ROWS(ACCUMULATE_ROW)
 	VZEROUPPER

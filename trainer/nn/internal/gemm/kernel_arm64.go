@@ -5,4 +5,4 @@ func supportedKernels() []kernel {
 	return []kernel{{name: "NEON", rows: 4, cols: 16, assembly: tileNEON}}
 }
 
-func tileNEON(c, a, b *float32, cStride, aStride, depth int, accumulate bool)
+func tileNEON(c, a, b *float32, cStride, aStride, aStep, depth int, accumulate bool)

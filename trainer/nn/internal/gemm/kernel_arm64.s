@@ -6,6 +6,7 @@
 //	R2          the current row of b
 //	R3          the remaining depth
 //	R4 to R7    the current column of a, in each of the four rows
+//	R9          the distance between columns of a, in bytes
 //	V0 to V15   the sums, in four registers for each row
 //	V16 to V19  a row of b or c
 //	V20         the factor by which that row is multiplied
@@ -28,7 +29,7 @@
 	VFMLA V19.S4, V20.S4, s3.S4
 
 #define MULTIPLY_ROW(a, s0, s1, s2, s3) \
-	VLD1R.P 4(a), [V20.S4] \
+	VLD1R.P (a)(R9), [V20.S4] \
 	MULTIPLY_ADD(s0, s1, s2, s3)
 
 #define STORE_ROW(a, s0, s1, s2, s3) \
@@ -41,14 +42,16 @@
 	MULTIPLY_ADD(s0, s1, s2, s3)                \
 	STORE_ROW(a, s0, s1, s2, s3)
 
-// func tileNEON(c, a, b *float32, cStride, aStride, depth int, accumulate bool)
-TEXT ·tileNEON(SB), NOSPLIT, $0-49
+// func tileNEON(c, a, b *float32, cStride, aStride, aStep, depth int, accumulate bool)
+TEXT ·tileNEON(SB), NOSPLIT, $0-57
 	MOVD c+0(FP), R0
 	MOVD a+8(FP), R4
 	MOVD b+16(FP), R2
 	MOVD cStride+24(FP), R1
 	MOVD aStride+32(FP), R8
-	MOVD depth+40(FP), R3
+	MOVD aStep+40(FP), R9
+	MOVD depth+48(FP), R3
+	LSL  $2, R9
 	LSL  $2, R1
 	ADD  R8<<2, R4, R5
 	ADD  R8<<2, R5, R6
@@ -61,7 +64,7 @@ next:
 	SUBS $1, R3
 	BNE  next
 
-	MOVBU accumulate+48(FP), R8
+	MOVBU accumulate+56(FP), R8
 	CBZ   R8, overwrite
 	FMOVS $1.0, F20
 	VDUP  V20.S[0], V20.S4

@@ -39,22 +39,33 @@ const minWorkPerThread = 2_000_000
 
 // threadsFor returns the number of threads to use for p, including the calling one.
 func (t *taskRunner) threadsFor(p *Product) int {
-	return max(1, min(1+len(t.helperFuncs), p.M*p.N*p.K/minWorkPerThread))
+	return t.threadsForWork(int64(p.M) * int64(p.N) * int64(p.K))
+}
+
+// threadsForWork returns the number of threads to use for the given number of scalar multiplications.
+func (t *taskRunner) threadsForWork(work int64) int {
+	return int(max(1, min(int64(1+len(t.helperFuncs)), work/minWorkPerThread)))
 }
 
 // run calls task for each index in [0, numTasks), in parallel if the matrices are large enough, and waits for all
 // calls to finish.
 func (t *taskRunner) run(p Product, numTasks int, task taskFunc) {
-	t.product, t.task, t.numTasks = p, task, int64(numTasks)
+	t.product = p
+	t.runOn(t.threadsFor(&p), numTasks, task)
+}
+
+// runOn is like run, but uses at most the given number of threads.
+func (t *taskRunner) runOn(threads, numTasks int, task taskFunc) {
+	t.task, t.numTasks = task, int64(numTasks)
 	t.next.Store(0)
-	if numHelpers := min(t.threadsFor(&p), numTasks) - 1; numHelpers > 0 {
+	if numHelpers := min(threads, numTasks) - 1; numHelpers > 0 {
 		t.startHelpers(numHelpers)
 		t.work(0)
 		t.waitForHelpers()
 	} else {
 		t.work(0)
 	}
-	t.product = Product{} // let the matrices be garbage collected
+	t.product, t.task = Product{}, nil // let the matrices be garbage collected
 }
 
 // startHelpers starts n goroutines that run tasks alongside the caller.

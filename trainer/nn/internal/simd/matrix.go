@@ -81,14 +81,29 @@ func Add(dst, src Strided, rows, cols int) {
 func Transpose(dst, src Strided, rows, cols int) {
 	doneRows, doneCols := wholeVectors(rows), wholeVectors(cols)
 	if doneRows > 0 && doneCols > 0 {
-		transposeAVX2(dst.Pointer(cols, rows), src.Pointer(rows, cols), dst.Stride, src.Stride, doneRows, doneCols)
-	}
-	for col := doneCols; col < cols; col++ {
-		for row := range doneRows {
-			dst.Data[col*dst.Stride+row] = src.Data[row*src.Stride+col]
+		// The assembly takes 8 rows and 4 columns at a time. The last ones may overlap the previous ones.
+		const colsAtOnce = 4
+		doneCols = cols &^ (colsAtOnce - 1)
+		to, from := dst.Pointer(cols, rows), src.Pointer(rows, cols)
+		transposeAVX2(to, from, dst.Stride, src.Stride, doneRows, doneCols)
+		if left := cols - colsAtOnce; doneCols < cols {
+			transposeAVX2(&dst.Data[left*dst.Stride], &src.Data[left], dst.Stride, src.Stride, doneRows, colsAtOnce)
 		}
+		if top := rows - vectorLen; doneRows < rows {
+			Transpose(dst.From(0, top), src.From(top, 0), vectorLen, cols)
+		}
+		return
 	}
-	for row := doneRows; row < rows; row++ {
+	if cols < rows { // make the inner loop the longer one
+		for col := range cols {
+			transposed := dst.Data[col*dst.Stride:][:rows]
+			for row := range transposed {
+				transposed[row] = src.Data[row*src.Stride+col]
+			}
+		}
+		return
+	}
+	for row := range rows {
 		for col, v := range src.Data[row*src.Stride:][:cols] {
 			dst.Data[col*dst.Stride+row] = v
 		}
