@@ -4,14 +4,14 @@ import (
 	"image"
 	"sync"
 
-	"github.com/shardfeed/shardfeed/shards/images/internal/baseline"
+	"github.com/shardfeed/shardfeed/shards/images/internal/fastjpeg"
 	"github.com/shardfeed/shardfeed/shards/images/internal/fastpng"
 )
 
 // codec decodes and resizes images, reusing its buffers from one image to the next.
 type codec struct {
 	scaler
-	baseline  baseline.Decoder
+	jpeg      fastjpeg.Decoder
 	png       fastpng.Decoder
 	chroma    []uint64 // the vertically interpolated chroma samples of one line
 	line      []uint64 // the packed YCbCr pixels of one line
@@ -63,8 +63,8 @@ func (c *codec) decodePixels(s source, needed image.Rectangle, downscale int, ne
 	if s.strict && (downscale > 1 || !s.isPillowCompatible()) {
 		return nil, nil, 1, s.wrapStrictError(errIncompatibleFile)
 	}
-	if s.format == jpegFormat && c.decodeBaseline(s.file, needed, downscale, s.strict) {
-		return nil, c.readBaselineLine, downscale, nil
+	if s.format == jpegFormat && c.decodeFastJPEG(s.file, needed, downscale, s.strict) {
+		return nil, c.readFastJPEGLine, downscale, nil
 	}
 	if s.turbo != nil {
 		read, err = c.decodeTurbo(s, downscale)
@@ -94,20 +94,20 @@ func (c *codec) decodePixels(s source, needed image.Rectangle, downscale int, ne
 	return m, read, 1, err
 }
 
-// decodeBaseline tries the built-in baseline JPEG decoder on a region of file, and reports whether it succeeded.
+// decodeFastJPEG tries the built-in JPEG decoder on a region of file, and reports whether it succeeded.
 // If strict is true, it also fails if the pixels might differ from libjpeg-turbo's.
-func (c *codec) decodeBaseline(file []byte, region image.Rectangle, downscale int, strict bool) bool {
-	if !c.baseline.Decode(file, region, downscale) {
+func (c *codec) decodeFastJPEG(file []byte, region image.Rectangle, downscale int, strict bool) bool {
+	if !c.jpeg.Decode(file, region, downscale) {
 		return false
 	}
-	return !strict || !c.baseline.HasExtremeCoefficients()
+	return !strict || !c.jpeg.HasExtremeCoefficients()
 }
 
-// readBaselineLine is a lineReader that returns pixels from the built-in baseline JPEG decoder.
-func (c *codec) readBaselineLine(line []byte, x, y int) []byte {
-	return c.baseline.Line(x, y, len(line)/4)
+// readFastJPEGLine is a lineReader that returns pixels from the built-in JPEG decoder.
+func (c *codec) readFastJPEGLine(line []byte, x, y int) []byte {
+	return c.jpeg.Line(x, y, len(line)/4)
 }
 
 // FastBaseline reports whether the built-in decoder for baseline JPEG files is available on this CPU.
 // The decoder requires x86-64 with AVX2, and does not depend on an external library.
-func FastBaseline() bool { return baseline.Available() }
+func FastBaseline() bool { return fastjpeg.Available() }

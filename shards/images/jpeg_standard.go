@@ -9,13 +9,13 @@ import (
 	"slices"
 
 	"github.com/shardfeed/shardfeed/internal/base/fault"
-	"github.com/shardfeed/shardfeed/shards/images/internal/baseline"
+	"github.com/shardfeed/shardfeed/shards/images/internal/fastjpeg"
 )
 
 // LacksLibrary reports whether file is a JPEG file that the standard library has to decode, because
 // libjpeg-turbo is missing. The pixel values may then differ from Pillow's by up to 3 out of 255.
 func LacksLibrary(file []byte) bool {
-	if !jpegFormat.matches(file) || baseline.Accepts(file) {
+	if !jpegFormat.matches(file) || fastjpeg.Accepts(file) {
 		return false
 	}
 	_, err := findTurbo()

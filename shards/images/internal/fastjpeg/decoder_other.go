@@ -1,6 +1,6 @@
 //go:build !amd64
 
-package baseline
+package fastjpeg
 
 import "image"
 

@@ -14,7 +14,7 @@ import (
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/testsupport/mutate"
-	"github.com/shardfeed/shardfeed/shards/images/internal/baseline"
+	"github.com/shardfeed/shardfeed/shards/images/internal/fastjpeg"
 )
 
 // baselineFiles returns JPEG files that the baseline decoder must accept, keyed by name. If SHARDFEED_PHOTOS is set
@@ -86,7 +86,7 @@ func reducedSize(size image.Point, reduced int) image.Point {
 // factor. It rejects truncated files.
 func TestBaselineMatchesLibjpegTurbo(t *testing.T) {
 	library := requireLibjpegTurbo(t)
-	var fast baseline.Decoder
+	var fast fastjpeg.Decoder
 	for name, file := range baselineFiles(t) {
 		full, _, _ := library.header(file)
 		for _, reduced := range []int{1, 2, 4, 8} {
@@ -182,7 +182,7 @@ func TestBaselineRejectsCorruptFiles(t *testing.T) {
 			continue
 		}
 		for what, file := range mutate.Copies(good, 1, 150) {
-			if !c.baseline.Decode(file, image.Rect(0, 0, 1, 1), 1) {
+			if !c.jpeg.Decode(file, image.Rect(0, 0, 1, 1), 1) {
 				continue
 			}
 			size, _, _ := library.header(file)
@@ -199,9 +199,9 @@ func FuzzBaseline(f *testing.F) {
 	for _, file := range baselineFiles(f) {
 		f.Add(file, byte(len(file)), byte(9), byte(len(file)/2))
 	}
-	var used baseline.Decoder // reuses its buffers across inputs
+	var used fastjpeg.Decoder // reuses its buffers across inputs
 	f.Fuzz(func(t *testing.T, file []byte, x, y, scale byte) {
-		var fresh baseline.Decoder
+		var fresh fastjpeg.Decoder
 		reduced := 1 << (scale % 4)
 		if !used.Decode(file, image.Rect(0, 0, 1, 1), reduced) {
 			return

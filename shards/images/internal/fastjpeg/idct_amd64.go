@@ -1,4 +1,4 @@
-package baseline
+package fastjpeg
 
 // A pair stores the DCT coefficients of two 8×8 blocks. They are interleaved in groups of eight, so that each block
 // occupies one half of every AVX2 vector. An extra vector at the end absorbs the values that readUnit writes past the
