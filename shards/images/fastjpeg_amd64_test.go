@@ -20,9 +20,7 @@ import (
 // baselineFiles returns JPEG files that the baseline decoder must accept, keyed by name. If SHARDFEED_PHOTOS is set
 // to a glob pattern, the matching files replace those in testdata/baseline.
 func baselineFiles(t testing.TB) map[string][]byte {
-	if !FastBaseline() {
-		t.Skip("needs AVX2")
-	}
+	requireFastJPEG(t)
 	names, err := filepath.Glob(cmp.Or(os.Getenv("SHARDFEED_PHOTOS"), "testdata/baseline/*.jpeg"))
 	if len(names) == 0 {
 		t.Fatal("no files", err)
@@ -151,14 +149,12 @@ func TestPixelsDoNotDependOnLibjpegTurbo(t *testing.T) {
 	}
 }
 
-// Even without libjpeg-turbo, a baseline JPEG file decodes to exactly the same pixels as in Pillow. Falling back to
+// Even without libjpeg-turbo, an ordinary JPEG file decodes to exactly the same pixels as in Pillow. Falling back to
 // image/jpeg would produce different pixels.
 func TestJPEGMatchesPillowWithoutLibjpegTurbo(t *testing.T) {
-	if !FastBaseline() {
-		t.Skip("needs AVX2")
-	}
+	requireFastJPEG(t)
 	disableLibjpegTurbo(t)
-	for _, name := range []string{"gray", "q50.410", "q50.411", "q50.420", "q50.422", "q50.440", "q50.444"} {
+	for _, name := range []string{"gray", "q50.410", "q50.411", "q50.420", "q50.420.progressive", "q50.422", "q50.440", "q50.444"} {
 		want, err := png.Decode(bytes.NewReader(readTestdata(t, "pillow/"+name+",99,70,150,103,51,33.png")))
 		if err != nil {
 			t.Fatal(err)
@@ -203,7 +199,8 @@ func FuzzBaseline(f *testing.F) {
 	f.Fuzz(func(t *testing.T, file []byte, x, y, scale byte) {
 		var fresh fastjpeg.Decoder
 		reduced := 1 << (scale % 4)
-		if !used.Decode(file, image.Rect(0, 0, 1, 1), reduced) {
+		isProgressive := bytes.Contains(file, []byte{0xff, progressiveFrame}) // FuzzProgressive covers these files
+		if isProgressive || !used.Decode(file, image.Rect(0, 0, 1, 1), reduced) {
 			return
 		}
 		s, err := openSource(file)

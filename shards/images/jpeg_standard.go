@@ -15,11 +15,11 @@ import (
 // LacksLibrary reports whether file is a JPEG file that the standard library has to decode, because
 // libjpeg-turbo is missing. The pixel values may then differ from Pillow's by up to 3 out of 255.
 func LacksLibrary(file []byte) bool {
-	if !jpegFormat.matches(file) || fastjpeg.Accepts(file) {
+	if !jpegFormat.matches(file) {
 		return false
 	}
 	_, err := findTurbo()
-	return err != nil
+	return err != nil && !fastjpeg.Accepts(file)
 }
 
 // adaptJPEGReader adapts jpeg.Decode or jpeg.DecodeConfig to take a byte slice. These are the fallbacks for when

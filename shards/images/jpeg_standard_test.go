@@ -27,11 +27,12 @@ func testRareJPEGFeaturesRequireLibjpegTurbo(t *testing.T) {
 	_, missing := Library()
 	d := Decoder{Width: 9, Height: 7, Crop: Center(0)}
 	for name, file := range files {
+		isBuiltIn := name == "restarts" && FastBaseline()
 		err := decodeWithGuardBytes(t, d, file)
-		if missing == nil && err != nil {
+		if (missing == nil || isBuiltIn) && err != nil {
 			t.Errorf("%s: %v", name, err)
 		}
-		if missing != nil && (!fault.IsTransient(err) || !strings.HasSuffix(err.Error(), "requires libjpeg-turbo: "+missing.Error())) {
+		if missing != nil && !isBuiltIn && (!fault.IsTransient(err) || !strings.HasSuffix(err.Error(), "requires libjpeg-turbo: "+missing.Error())) {
 			t.Errorf("%s without the library: %v", name, err)
 		}
 		if err := decodeWithGuardBytes(t, d, file[:len(file)/2]); err == nil || errors.Is(err, fault.ErrNoLibrary) {
@@ -42,7 +43,7 @@ func testRareJPEGFeaturesRequireLibjpegTurbo(t *testing.T) {
 
 func TestLacksLibraryDetectsFilesNeedingLibjpegTurbo(t *testing.T) {
 	disableLibjpegTurbo(t)
-	for name, want := range map[string]bool{"q50.420.progressive.jpeg": true, "cmyk.jpeg": true, "q50.420.jpeg": !FastBaseline(), "rgb8.png": false} {
+	for name, want := range map[string]bool{"q50.420.progressive.jpeg": !FastBaseline(), "cmyk.jpeg": true, "q50.420.jpeg": !FastBaseline(), "rgb8.png": false} {
 		if got := LacksLibrary(readTestdata(t, "good/"+name)); got != want {
 			t.Errorf("LacksLibrary(%s) = %v, want %v", name, got, want)
 		}

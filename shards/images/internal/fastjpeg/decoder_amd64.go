@@ -27,10 +27,11 @@ func (p *plane) samplesAt(x, y int) []byte {
 	return p.samples[(y-p.origin.Y)*p.stride+margin+x-p.origin.X:]
 }
 
-// Decoder decodes baseline JPEG files, reusing its buffers between calls. The zero value is ready to use.
+// Decoder decodes JPEG files, reusing its buffers between calls. The zero value is ready to use.
 type Decoder struct {
 	buffers           *buffers
 	scan              scanReader
+	progressive       progressiveReader
 	planes            [3]plane
 	isGray            bool
 	extreme           bool
@@ -64,13 +65,29 @@ func (d *Decoder) Decode(file []byte, region image.Rectangle, downscale int) boo
 	if region.Empty() || !region.In(whole) {
 		return false
 	}
-	if !d.scan.begin(&h, rest) {
-		return false
-	}
 	mcuSize := h.blocks[0].Mul(8 / downscale)
 	allMCUs := coveringCells(whole, mcuSize)
 	neededMCUs := coveringCells(region.Inset(-1), mcuSize).Intersect(allMCUs) // chroma is interpolated from neighbors
-	d.prepare(&h, neededMCUs, downscale)
+	if h.isProgressive {
+		ok = d.decodeProgressive(&h, rest, allMCUs, neededMCUs, downscale)
+	} else {
+		ok = d.decodeBaseline(&h, rest, allMCUs, neededMCUs, downscale)
+	}
+	if !ok {
+		return false
+	}
+	for i := 1; i < h.components(); i++ {
+		d.planes[i].repeatEdges(neededMCUs.Min.X == 0, neededMCUs.Max.X == allMCUs.Max.X, d.chromaSize.X)
+	}
+	return true
+}
+
+// decodeBaseline reads the only scan of a baseline file from rest, and transforms neededMCUs into d.planes.
+func (d *Decoder) decodeBaseline(h *header, rest []byte, allMCUs, neededMCUs image.Rectangle, downscale int) bool {
+	if !d.scan.begin(h, rest) {
+		return false
+	}
+	d.prepare(h, neededMCUs, downscale)
 	for y := range allMCUs.Max.Y {
 		for x := range allMCUs.Max.X {
 			inside, half, to := image.Pt(x, y).In(neededMCUs), (x-neededMCUs.Min.X)&1, &d.buffers.skipped
@@ -85,10 +102,25 @@ func (d *Decoder) Decode(file []byte, region image.Rectangle, downscale int) boo
 			}
 		}
 	}
-	for i := 1; i < h.components(); i++ {
-		d.planes[i].repeatEdges(neededMCUs.Min.X == 0, neededMCUs.Max.X == allMCUs.Max.X, d.chromaSize.X)
-	}
 	return d.scan.isAtEndOfImage()
+}
+
+// decodeProgressive reads the scans of a progressive file from rest, and transforms neededMCUs into d.planes. It
+// rejects extreme coefficients, because one flipped bit in an early scan can cause them in many blocks.
+func (d *Decoder) decodeProgressive(h *header, rest []byte, allMCUs, neededMCUs image.Rectangle, downscale int) bool {
+	if !d.progressive.read(h, rest, allMCUs.Max, neededMCUs) {
+		return false
+	}
+	d.prepare(h, neededMCUs, downscale)
+	for y := neededMCUs.Min.Y; y < neededMCUs.Max.Y; y++ {
+		for x := neededMCUs.Min.X; x < neededMCUs.Max.X; x += 2 {
+			for half := range min(2, neededMCUs.Max.X-x) {
+				d.progressive.copyMCU(&d.buffers.blocks, half, x+half, y)
+			}
+			d.transform(h.components(), x, y)
+		}
+	}
+	return !d.extreme
 }
 
 // HasExtremeCoefficients reports whether the last decoded region had DCT coefficients far outside the range of real
@@ -229,7 +261,7 @@ func (d *Decoder) upsample(dst []byte, p *plane, x, y int) {
 	}
 }
 
-func ensureLen(s []byte, n int) []byte { return slices.Grow(s[:0], n)[:n] }
+func ensureLen[T any](s []T, n int) []T { return slices.Grow(s[:0], n)[:n] }
 
 // convert converts YCbCr samples to RGBA pixels in dst. The number of pixels must be a multiple of 32.
 //

@@ -1,4 +1,5 @@
-// Package fastjpeg decodes a rectangular region of a baseline JPEG file, producing the same pixels as libjpeg-turbo.
+// Package fastjpeg decodes a rectangular region of a baseline or progressive JPEG file, producing the same pixels as
+// libjpeg-turbo.
 //
 // It reads all Huffman codes, so it also detects corruption outside the region, but it only transforms the blocks
 // inside the region and converts them to RGB. It is a fast path for CPUs with AVX2, and needs no external library. It
@@ -13,4 +14,8 @@
 // For example, a 640×480 image with 4:2:0 subsampling has 40×30 MCUs of 16×16 pixels. The region from (32, 32) to
 // (96, 96) covers 4×4 of them. Because chroma is interpolated from neighboring samples, Decode widens the region by
 // one pixel on each side, and transforms 6×6 of the 1,200 MCUs.
+//
+// A progressive file spreads each block's coefficients over several scans (script_amd64.go), so the region's
+// coefficients are kept until the last scan has been read (progressive_amd64.go). They are then transformed in the
+// same way.
 package fastjpeg

@@ -11,6 +11,7 @@ import (
 // JPEG markers, from ITU-T T.81, table B.1.
 const (
 	sof0, sof1, dht    = 0xc0, 0xc1, 0xc4
+	sof2, rst7         = 0xc2, 0xd7
 	rst0, soi, eoi     = 0xd0, 0xd8, 0xd9
 	sos, dqt, dri      = 0xda, 0xdb, 0xdd
 	app0, app14, app15 = 0xe0, 0xee, 0xef
@@ -20,9 +21,11 @@ const (
 // header contains the parsed JPEG segments that precede the compressed pixel data. The slices point into the file.
 type header struct {
 	size            image.Point
+	isProgressive   bool
+	hasUnknownJFIF  bool           // whether the file has a JFIF version that libjpeg warns about
 	blocks          [3]image.Point // each component's sampling factors: its blocks per MCU in each direction
 	frame           []byte         // 3 bytes per component: ID, sampling factors and quantization table index
-	scan            []byte         // 2 bytes per component: ID and Huffman table indices
+	scan            []byte         // 2 bytes per component: ID and Huffman table indices; then 3 bytes that select the coefficients
 	quant           [4][]byte      // the quantization tables, in zigzag order
 	huffman         [2][4][]byte   // the DC and AC Huffman tables: 16 counts of codes by length, then the symbols
 	restartInterval int            // the number of MCUs between restart markers, or 0 if there are no markers
@@ -33,17 +36,30 @@ func (h *header) components() int { return len(h.frame) / 3 }
 
 func readUint16(b []byte) int { return int(binary.BigEndian.Uint16(b)) }
 
-// Accepts reports whether a Decoder can decode file on this CPU, judging only by the file's header.
+// Accepts reports whether a Decoder can decode file on this CPU, judging only by the headers of the file and
+// its scans.
 func Accepts(file []byte) bool {
-	_, ok := new(header).parse(file)
+	var h header
+	rest, ok := h.parse(file)
+	if ok && h.isProgressive {
+		_, ok = appendScans(nil, h, rest)
+	}
 	return ok && Available()
 }
 
-// parse reads the segments of a JPEG file up to and including the scan header, and returns the rest of the file. ok
-// is false if the header is invalid or unsupported.
+// parse reads the segments of a JPEG file up to and including the first scan header, and returns the rest of the
+// file. ok is false if the header is invalid or unsupported.
 func (h *header) parse(file []byte) (rest []byte, ok bool) {
 	rest, ok = bytes.CutPrefix(file, []byte{0xff, soi})
-	for ok && len(rest) >= 4 && rest[0] == 0xff {
+	if !ok {
+		return nil, false
+	}
+	return h.parseToScan(rest)
+}
+
+// parseToScan is like parse, but starts at the segment at the beginning of rest.
+func (h *header) parseToScan(rest []byte) ([]byte, bool) {
+	for ok := true; ok && len(rest) >= 4 && rest[0] == 0xff; {
 		if rest[1] == 0xff { // a fill byte
 			rest = rest[1:]
 			continue
@@ -61,8 +77,13 @@ func (h *header) parse(file []byte) (rest []byte, ok bool) {
 }
 
 func (h *header) parseSegment(marker byte, b []byte) bool {
+	isAllowedBetweenScans := marker == dht || marker == dri || marker == com
+	if h.scan != nil && !isAllowedBetweenScans {
+		return false
+	}
 	switch marker {
-	case sof0, sof1:
+	case sof0, sof1, sof2:
+		h.isProgressive = marker == sof2
 		return h.parseFrame(b)
 	case dqt:
 		for ; len(b) >= 65 && b[0] < 4; b = b[65:] {
@@ -86,6 +107,10 @@ func (h *header) parseSegment(marker byte, b []byte) bool {
 			h.restartInterval = readUint16(b)
 		}
 		return len(b) == 2
+	case app0:
+		if len(b) > 5 && bytes.HasPrefix(b, []byte("JFIF\x00")) && b[5] != 1 {
+			h.hasUnknownJFIF = true
+		}
 	case app14:
 		if len(b) >= 12 && bytes.HasPrefix(b, []byte("Adobe")) {
 			h.adobe = b
@@ -134,24 +159,27 @@ func (h *header) parseFrame(b []byte) bool {
 
 func isSupportedFactor(n int) bool { return n == 1 || n == 2 || n == 4 }
 
-// parseScan parses a start-of-scan segment, and reports whether the scan is supported. The scan must include all
-// color components. Like other decoders, it ignores the spectral selection fields, which some cameras leave as zero.
+// parseScan parses a start-of-scan segment, and reports whether the scan is supported. Its components must be in the
+// order of the frame header. A baseline scan must include all of them. Like other decoders, parseScan ignores the
+// spectral selection fields of a baseline scan, which some cameras leave as zero.
 func (h *header) parseScan(b []byte) bool {
-	n := h.components()
-	if n == 0 || len(b) != 4+2*n || int(b[0]) != n {
+	if len(b) < 6 || len(b) != 4+2*int(b[0]) {
 		return false
 	}
 	h.scan = b[1:]
+	n, inScan, found := h.components(), int(b[0]), 0
 	for i := range n {
 		id, quant := h.frame[3*i], h.frame[3*i+2]
-		if h.scan[2*i] != id {
+		if quant > 3 || h.quant[quant] == nil {
 			return false
 		}
-		hasValidHuffmanIndices := h.scan[2*i+1]&^0x33 == 0
-		hasQuantTable := quant <= 3 && h.quant[quant] != nil
-		if !hasValidHuffmanIndices || !hasQuantTable {
-			return false
+		hasValidHuffmanIndices := h.scan[2*found+1]&^0x33 == 0
+		if found < inScan && h.scan[2*found] == id && hasValidHuffmanIndices {
+			found++
 		}
+	}
+	if found < inScan || found < n && !h.isProgressive {
+		return false
 	}
 	// If there is an Adobe segment, it must specify YCbCr. Files with the component IDs 'R', 'G' and 'B' are not
 	// YCbCr either, but parseFrame has already rejected them, because those IDs are not ascending.

@@ -2,6 +2,7 @@ package fastjpeg
 
 import (
 	"bytes"
+	"encoding/binary"
 	"slices"
 )
 
@@ -39,7 +40,7 @@ func (s *scanReader) begin(h *header, rest []byte) bool {
 	for i := range h.components() {
 		d, a := h.scan[2*i+1]>>4, h.scan[2*i+1]&15
 		dc, ac := &s.tables[0][d], &s.tables[1][a]
-		if !dc.build(h.huffmanSpec(0, d), false) || !ac.build(h.huffmanSpec(1, a), true) {
+		if !dc.build(h.huffmanSpec(0, d), dcCodes) || !ac.build(h.huffmanSpec(1, a), sequentialCodes) {
 			return false
 		}
 		for range h.blocks[i].X * h.blocks[i].Y {
@@ -92,19 +93,30 @@ func (s *scanReader) isAtMarker(marker int) bool {
 	return (s.position+7)/8 == len(s.data) && int(s.rest[1]) == marker
 }
 
+func (s *scanReader) isRestartDue() bool { return s.mcusLeft == 0 && s.restartInterval > 0 }
+
+// readRestartMarker moves to the next restart interval. It returns false if the expected marker is missing.
+func (s *scanReader) readRestartMarker() bool {
+	marker := rst0 + s.restarts%8
+	s.restarts++
+	return s.isAtMarker(marker) && s.restart(s.rest[2:])
+}
+
 // readMCU decodes the coefficients of the next MCU, and reports whether its data is valid. Each output pair has
 // space for two blocks, and half (0 or 1) selects which one to write. Coefficients that the file omits are left
 // unchanged.
 func (s *scanReader) readMCU(to *[maxBlocks]pair, half int) bool {
-	if s.mcusLeft == 0 && s.restartInterval > 0 {
-		if !s.isAtMarker(rst0+s.restarts%8) || !s.restart(s.rest[2:]) {
-			return false
-		}
-		s.restarts++
+	if s.isRestartDue() && !s.readRestartMarker() {
+		return false
 	}
 	s.mcusLeft--
 	s.position = readUnit(&to[0][8*half], s.coders, s.data, s.position, &positions)
 	return 0 <= s.position && s.position <= 8*len(s.data)
+}
+
+// peek returns at least the next 57 bits of data, most significant bit first.
+func (s *scanReader) peek() uint64 {
+	return binary.BigEndian.Uint64(s.data[s.position>>3:cap(s.data)]) << (s.position & 7)
 }
 
 // readUnit decodes one JPEG MCU (minimum coded unit), which has one block per element of coders. It starts at the

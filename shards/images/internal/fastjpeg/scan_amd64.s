@@ -1,52 +1,11 @@
 #include "go_asm.h"
 #include "textflag.h"
+#include "bits_amd64.h"
 
-#define INDEX AX   // index of the current Huffman table entry
-#define BITS BX    // bit buffer, most significant bit first
-#define LENGTH CX
-#define COUNT DX   // number of bits in BITS that come from bytes before NEXT
-#define NEXT SI
-#define BLOCK DI
-#define TABLE R8
-#define K R9       // zigzag index of the last decoded coefficient
+#define INPUT data_base+32(FP)
 #define POSITIONS R10
 #define CODER R11
 #define FIRST R12  // zigzag index of the current entry's first coefficient
-
-// REFILL fills all 64 bits of BITS, and raises COUNT to at least 56.
-#define REFILL \
-	MOVBEQ (NEXT), R13     \
-	SHRXQ  COUNT, R13, R13 \
-	ORQ    R13, BITS       \
-	MOVL   $63, R13        \
-	SUBL   COUNT, R13      \
-	SHRL   $3, R13         \
-	ADDQ   R13, NEXT       \
-	ORL    $56, COUNT
-
-#define PEEK(n) \
-	MOVL  $(64-n), INDEX \
-	SHRXQ INDEX, BITS, INDEX
-
-#define CONSUME \
-	SHLXQ LENGTH, BITS, BITS \
-	SUBL  LENGTH, COUNT
-
-// VALUE sets R14 to the value of the current entry's last coefficient.
-#define VALUE \
-	XORL  R14, R14       \
-	SUBL  LENGTH, R14    \
-	SHRXQ R14, BITS, R14 \
-	ADDW  6(TABLE)(INDEX*8), R14
-
-// LONG sets INDEX to the second-level table entry for a code that is longer than n bits.
-#define LONG(n) \
-	MOVWLZX 6(TABLE)(INDEX*8), R13              \
-	TESTL   R13, R13                            \
-	JEQ     bad                                 \
-	PEEK(const_longBits)                        \
-	ANDL    $((1<<(const_longBits-n))-1), INDEX \
-	ADDL    R13, INDEX
 
 // STORE stores the current entry's coefficients and consumes their bits. If they reach the end of the
 // block, it jumps to end without consuming the bits.
@@ -76,14 +35,7 @@ TEXT ·readUnit(SB), NOSPLIT, $0-80
 	MOVQ coders_len+16(FP), R15
 	MOVQ positions+64(FP), POSITIONS
 	MOVQ position+56(FP), NEXT
-	MOVL NEXT, LENGTH
-	ANDL $7, LENGTH
-	SHRQ $3, NEXT
-	ADDQ data_base+32(FP), NEXT
-	XORL BITS, BITS
-	XORL COUNT, COUNT
-	REFILL
-	CONSUME
+	SEEK
 
 block:
 	MOVQ coder_dc(CODER), TABLE
@@ -131,10 +83,8 @@ end:
 	ADDQ $coder__size, CODER
 	DECQ R15
 	JNE  block
-	SUBQ data_base+32(FP), NEXT
-	SHLQ $3, NEXT
-	SUBQ COUNT, NEXT
-	MOVQ NEXT, ret+72(FP)
+	TELL
+	MOVQ R13, ret+72(FP)
 	RET
 
 longDC:
