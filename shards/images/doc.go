@@ -10,11 +10,11 @@
 //
 // On x86-64 with AVX2, a built-in decoder reads baseline and progressive JPEG files (see
 // [FastBaseline]). It produces the same pixels as libjpeg-turbo, but decodes only the cropped region.
-// CMYK and unusual JPEG files, and all JPEG files on other CPUs,
-// are decoded by libjpeg-turbo (Debian package libturbojpeg0), which is loaded at run time.
-// If it is not installed, Go's standard library is used, which is several times slower.
-// [Library] reports which of the two is in use. For the rare JPEG variants that the standard library
-// does not support, the error asks for libjpeg-turbo, and batch.ReplaceBad does not replace the sample.
+// CMYK and unusual JPEG files, and all JPEG files on other CPUs, are decoded by libjpeg-turbo
+// (Debian package libturbojpeg0), which is loaded at run time. If it is not installed, Go's standard
+// library is used, which is several times slower. [Library] reports which of the two is in use. For the
+// rare JPEG variants that the standard library does not support, the error asks for libjpeg-turbo, and
+// batch.ReplaceBad does not replace the sample.
 //
 // libdeflate (libdeflate0) and libwebp (libwebp7) are also loaded at run time. They speed up PNG and
 // WebP decoding without changing the result (see [PNGLibrary] and [WebPLibrary]).

@@ -36,7 +36,7 @@ var maskBytes, maskBits = func() (bytes, bits block) {
 //go:noescape
 func readBands(r *bandReader, to *block, step int, nonzero []uint64, data []byte, position int) int
 
-// refineBands is like readBands, but decodes a refinement scan. If step is 0, it only updates the masks reliably.
+// refineBands is like readBands, but decodes a refinement scan. If step is 0, it discards the correction bits.
 //
 //go:noescape
 func refineBands(r *bandReader, to *block, step int, nonzero []uint64, data []byte, position int) int

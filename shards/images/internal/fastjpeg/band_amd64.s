@@ -238,6 +238,8 @@ special:
 	// The rest of the band has only correction bits.
 empty:
 	DECQ    bandReader_emptyBlocks(READER)
+	CMPQ    OLD, $0
+	JEQ     next
 	REFILL
 	INCL    K
 	SHLXQ   K, OLD, LENGTH

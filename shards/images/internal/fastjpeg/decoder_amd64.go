@@ -106,7 +106,7 @@ func (d *Decoder) decodeBaseline(h *header, rest []byte, allMCUs, neededMCUs ima
 }
 
 // decodeProgressive reads the scans of a progressive file from rest, and transforms neededMCUs into d.planes. It
-// rejects extreme coefficients, because one flipped bit in an early scan can cause them in many blocks.
+// rejects extreme coefficients, which indicate corruption.
 func (d *Decoder) decodeProgressive(h *header, rest []byte, allMCUs, neededMCUs image.Rectangle, downscale int) bool {
 	if !d.progressive.read(h, rest, allMCUs.Max, neededMCUs) {
 		return false

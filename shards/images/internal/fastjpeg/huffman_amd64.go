@@ -116,6 +116,9 @@ func (t *huffmanTable) grow(bits int) {
 // fillEntries stores e at every index that consists of the bit pattern bits followed by freeBits arbitrary bits.
 func fillEntries(entries []huffmanEntry, bits, freeBits int, e huffmanEntry) {
 	entries = entries[bits<<freeBits : (bits+1)<<freeBits]
+	for ; len(entries) >= 4; entries = entries[4:] { // filling tables takes most of the time for a tiny image
+		entries[0], entries[1], entries[2], entries[3] = e, e, e, e
+	}
 	for i := range entries {
 		entries[i] = e
 	}
