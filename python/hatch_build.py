@@ -38,7 +38,7 @@ LIBRARIES = [
         "libjpeg-turbo",
         "turbojpeg",
         "libturbojpeg.so.0",
-        "some JPEG files, such as progressive ones,",
+        "some JPEG files, such as CMYK ones,",
         ("doc/libturbojpeg*/copyright", "licenses/*turbo*/LICENSE*"),
         ", which is based in part on the work of the Independent JPEG Group",
     ),

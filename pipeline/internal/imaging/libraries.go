@@ -19,10 +19,10 @@ var imageLibraries = []imageLibrary{
 }
 
 // libjpegTurboFormats describes the JPEG variants that libjpeg-turbo decodes faster than the built-in decoders.
-// fastBaseline indicates whether the built-in decoder for baseline JPEG is available on this CPU.
+// fastBaseline indicates whether the built-in JPEG decoder is available on this CPU.
 func libjpegTurboFormats(fastBaseline bool) string {
 	if fastBaseline {
-		return "progressive or CMYK JPEG (baseline JPEG does not need it)"
+		return "CMYK JPEG (ordinary JPEG does not need it)"
 	}
 	return "JPEG"
 }

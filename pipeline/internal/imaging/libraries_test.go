@@ -21,7 +21,7 @@ func TestLibraryAdvice(t *testing.T) {
 }
 
 func TestAdviceListsFormatsNeedingLibjpegTurbo(t *testing.T) {
-	for fastBaseline, want := range map[bool]string{false: "JPEG", true: "progressive or CMYK JPEG (baseline JPEG does not need it)"} {
+	for fastBaseline, want := range map[bool]string{false: "JPEG", true: "CMYK JPEG (ordinary JPEG does not need it)"} {
 		if got := libjpegTurboFormats(fastBaseline); got != want {
 			t.Errorf("turboFiles(%t) = %q, want %q", fastBaseline, got, want)
 		}

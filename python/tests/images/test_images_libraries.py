@@ -51,7 +51,7 @@ READERS = {
 
 
 @pytest.mark.parametrize("reader", READERS)
-@pytest.mark.parametrize("kind", ["restarts", "arithmetic"])
+@pytest.mark.parametrize("kind", ["subsampling", "arithmetic"])
 def test_uncommon_jpeg_encoding_is_never_skipped_as_corrupt(photos, has_turbo, kind, reader):
     Image.new("RGB", (150, 103)).save(photos / "cats/0.jpg")
     (photos / "cats/1.jpg").write_bytes((RARE / f"{kind}.jpeg").read_bytes())

@@ -81,7 +81,7 @@ func TestDoctorReportForSimulatedMachines(t *testing.T) {
 		{"Linux like a Mac", on("linux", "scalar", true), []string{"note path portable", "unset SHARDFEED_PORTABLE", "note kernels scalar"}},
 		{"a Mac", on("darwin", "NEON", true), []string{"ok path portable", "ok kernels NEON", "ok size 16 GB", "missing turbojpeg", "GPUs requires Linux"}},
 		{"Windows", on("windows", "AVX2", true), []string{"missing path", "WSL", "ok size 16 GB", "GPUs requires Linux"}},
-		{"AVX2 without libjpeg-turbo", withAVX2, []string{"ok jpeg the built-in fast decoder", "only needed for progressive and CMYK JPEG files"}},
+		{"AVX2 without libjpeg-turbo", withAVX2, []string{"ok jpeg the built-in fast decoder", "only needed for CMYK and unusual JPEG files"}},
 		{"a GPU that runs no kernel", fakeMachine(module, map[string]fakeProbeResult{"cuda": h200, "products": {Version: "openblas 0.3.21 (Zen)"}, "openblas": {Version: "OpenBLAS 0.3.21"}}), []string{
 			"ok products openblas 0.3.21 (Zen)", "ok openblas OpenBLAS 0.3.21", "ok size 16 kB, 8 kB available",
 			"ok driver CUDA 12.4", "missing gpu NVIDIA H200: kernel is not installed", "only required for training in Go",

@@ -145,8 +145,8 @@ func (m machine) checkJPEG(add addCheckFunc) {
 		m.checkLibrary(add, "processors", "turbojpeg", "libjpeg-turbo decodes JPEG files several times as fast")
 		return
 	}
-	add("processors", "jpeg", ok, "the built-in fast decoder handles baseline JPEG, the most common kind", "")
-	m.checkLibrary(add, "processors", "turbojpeg", "libjpeg-turbo is only needed for progressive and CMYK JPEG files; "+
+	add("processors", "jpeg", ok, "the built-in fast decoder handles baseline and progressive JPEG", "")
+	m.checkLibrary(add, "processors", "turbojpeg", "libjpeg-turbo is only needed for CMYK and unusual JPEG files; "+
 		"it decodes them several times as fast, and some rare variants cannot be decoded without it")
 }
 
