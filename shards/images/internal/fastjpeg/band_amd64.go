@@ -10,6 +10,8 @@ type bandReader struct {
 }
 
 // setBits lists the set bits of each byte, counting from the most significant bit. Each list has one index per byte.
+//
+//lint:ignore U1000 only the assembly uses it
 var setBits = func() (lists [256]uint64) {
 	for b := range lists {
 		for i := 7; i >= 0; i-- {
@@ -22,6 +24,8 @@ var setBits = func() (lists [256]uint64) {
 }()
 
 // maskBytes and maskBits locate the bit of a mask like component.nonzero that belongs to each element of a block.
+//
+//lint:ignore U1000 only the assembly uses it
 var maskBytes, maskBits = func() (bytes, bits block) {
 	for k, position := range blockPositions {
 		bytes[position], bits[position] = int16(7-k/8), 0x80>>(k%8)

@@ -9,6 +9,8 @@ import (
 type block [64]int16
 
 // blockPositions maps the zigzag index of a coefficient to its index in a block.
+//
+//lint:ignore U1000 only the assembly uses it
 var blockPositions = func() (all [64]byte) {
 	for k := range all {
 		all[k] = positions[k]/16*8 + positions[k]%8
