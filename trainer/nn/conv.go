@@ -33,21 +33,11 @@ type Conv2D struct {
 
 	affine
 	recomputer
-	useFanOutInit bool // whether to use Kaiming fan-out initialization, as torchvision's ResNets do
-	x, y, dx      Matrix
-	convScratch
-	team *gemm.Team // computes the products of Winograd's algorithm
+	useFanOutInit         bool // whether to use Kaiming fan-out initialization, as torchvision's ResNets do
+	x, y, dx              Matrix
+	scratches             convScratches
+	directTeam, panelTeam *gemm.Team // the threads for a direct convolution, and for Winograd's algorithm
 }
-
-// convScratch holds the scratch matrices with which Conv2D computes a convolution as a matrix product: cols is the
-// unfolded (im2col) input, and byChannel is the output or its gradient, with one row per channel. During inference,
-// all of a model's convolutions share one convScratch.
-type convScratch struct {
-	cols, byChannel []float32
-	regions         []inputRegion
-}
-
-func (s *convScratch) swap(other *convScratch) { *s, *other = *other, *s }
 
 // Size returns the height and width of an output image. Both are 0 if the
 // kernel is larger than the padded input.
@@ -75,12 +65,12 @@ func (l *Conv2D) asWinograd() (conv winograd.Conv, ok bool) {
 	return conv, l.Kernel == 3 && l.stride() == 1 && conv.IsFaster()
 }
 
-// winogradTeam returns l.team, which it creates on first use.
+// winogradTeam returns l.panelTeam, which it creates on first use.
 func (l *Conv2D) winogradTeam() *gemm.Team {
-	if l.team == nil {
-		l.team = gemm.NewTeam(l.multiplier())
+	if l.panelTeam == nil {
+		l.panelTeam = gemm.NewPanelTeam(l.multiplier())
 	}
-	return l.team
+	return l.panelTeam
 }
 
 // Params returns the weight and, unless NoBias is set, the bias.
@@ -135,34 +125,41 @@ func (l *Conv2D) Forward(p *Pass, x Matrix) (Matrix, error) {
 	}
 	p.warnIfWrongLayout(l, x)
 	if p.isInference() {
-		l.swap(&p.trace.pool.conv)
-		defer l.swap(&p.trace.pool.conv)
+		l.scratches.swap(&p.trace.pool.conv)
+		defer l.scratches.swap(&p.trace.pool.conv)
 	}
 	l.x = x
 	l.recordForward(p)
 	y := p.allocOutput(&l.y, x.Rows, out)
 	weight := l.Params()[0].Value.Host
-	var biases []float32
-	if !l.NoBias {
-		biases = l.params[1].Value.Host
-	}
 	if conv, ok := l.asWinograd(); ok {
-		conv.Forward(l.winogradTeam(), y.Data, x.Data, weight, biases)
-		return y, nil
-	}
-	for chunk := range l.chunks {
-		l.unfold(chunk)
-		l.byChannel = gemm.Grow(l.byChannel, l.Out*chunk.pixels())
-		p.multiplier(&l.affine).Multiply(gemm.Product{
-			Layout: gemm.NN, C: l.byChannel, A: weight, B: l.cols,
-			M: l.Out, N: chunk.pixels(), K: l.fanIn(),
-		})
-		for channel, bias := range biases {
-			vek32.AddNumber_Inplace(l.byChannel[channel*chunk.pixels():][:chunk.pixels()], bias)
-		}
-		l.groupBySample(y, chunk)
+		conv.Forward(l.winogradTeam(), y.Data, x.Data, weight, l.biases())
+	} else {
+		l.forEachChunk(p.multiplier(&l.affine), y, 1, convWorker.forward)
 	}
 	return y, nil
+}
+
+// biases returns the values of the bias, or nil if there is none.
+func (l *Conv2D) biases() []float32 {
+	if l.NoBias {
+		return nil
+	}
+	return l.params[1].Value.Host
+}
+
+// forward computes a chunk of y.
+func (w convWorker) forward(y Matrix, chunk convChunk) {
+	w.unfold(chunk)
+	w.byChannel = gemm.Grow(w.byChannel, w.Out*chunk.pixels())
+	w.mul.Multiply(gemm.Product{
+		Layout: gemm.NN, C: w.byChannel, A: w.params[0].Value.Host, B: w.cols,
+		M: w.Out, N: chunk.pixels(), K: w.fanIn(),
+	})
+	for channel, bias := range w.biases() {
+		vek32.AddNumber_Inplace(w.byChannel[channel*chunk.pixels():][:chunk.pixels()], bias)
+	}
+	w.groupBySample(y, chunk)
 }
 
 // Gradient adds the gradients of weight and bias.
@@ -186,14 +183,20 @@ func (l *Conv2D) Gradient(dy Matrix) {
 	}
 	if conv, ok := l.asWinograd(); ok {
 		conv.AddWeightGradient(l.winogradTeam(), weight.Grad.Host, l.x.Data, dy.Data[:l.x.Rows*l.Out*area])
-		return
+	} else {
+		l.addDirectGradient(dy)
 	}
-	for chunk := range l.chunks {
-		l.unfold(chunk)
-		l.groupByChannel(dy, chunk)
-		l.mul.Multiply(gemm.Product{
-			Layout: gemm.NT, Mode: gemm.Accumulate, C: weight.Grad.Host, A: l.byChannel, B: l.cols,
-			M: l.Out, N: l.fanIn(), K: chunk.pixels(),
+}
+
+// addWeightGradient adds the gradient of the weight for the output channels [from, to).
+func (w convWorker) addWeightGradient(dy Matrix, from, to int) {
+	for chunk := range w.chunks {
+		w.unfold(chunk)
+		w.groupByChannel(dy, chunk, from, to)
+		w.mul.Multiply(gemm.Product{
+			Layout: gemm.NT, Mode: gemm.Accumulate,
+			C: w.params[0].Grad.Host[from*w.fanIn():], A: w.byChannel[from*chunk.pixels():], B: w.cols,
+			M: to - from, N: w.fanIn(), K: chunk.pixels(),
 		})
 	}
 }
@@ -209,14 +212,18 @@ func (l *Conv2D) Backward(_ *Pass, dy Matrix) (Matrix, error) {
 		return l.dx, nil
 	}
 	clear(l.dx.Data)
-	for chunk := range l.chunks {
-		l.groupByChannel(dy, chunk)
-		l.cols = gemm.Grow(l.cols, l.fanIn()*chunk.pixels())
-		l.mul.Multiply(gemm.Product{
-			Layout: gemm.TN, C: l.cols, A: l.params[0].Value.Host, B: l.byChannel,
-			M: l.fanIn(), N: chunk.pixels(), K: l.Out,
-		})
-		l.fold(chunk)
-	}
+	// The chunks of one sample add to overlapping lines of dx.
+	l.forEachChunk(l.multiplier(), dy, l.chunksPerSample(), convWorker.backward)
 	return l.dx, nil
+}
+
+// backward adds the gradient from a chunk of dy to dx.
+func (w convWorker) backward(dy Matrix, chunk convChunk) {
+	w.groupByChannel(dy, chunk, 0, w.Out)
+	w.cols = gemm.Grow(w.cols, w.fanIn()*chunk.pixels())
+	w.mul.Multiply(gemm.Product{
+		Layout: gemm.TN, C: w.cols, A: w.params[0].Value.Host, B: w.byChannel,
+		M: w.fanIn(), N: chunk.pixels(), K: w.Out,
+	})
+	w.fold(chunk)
 }

@@ -64,7 +64,7 @@ func TestWinogradConv2DMatchesReference(t *testing.T) {
 		wantY, wantDx, wantDw, _ := referenceConv2D(l, x, dy)
 		for _, engine := range engines {
 			useEngine(t, engine)
-			l.mul, l.team = nil, nil
+			l.mul, l.panelTeam = nil, nil
 			dw := l.Params()[0].Grad.Host
 			clear(dw)
 			runConv(t, l, Matrix{}, Matrix{})

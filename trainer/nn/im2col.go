@@ -22,60 +22,82 @@ func (c convChunk) area() int { return c.lines * c.width }
 // pixels returns the number of output pixels in each channel, which is the width of the chunk's matrices.
 func (c convChunk) pixels() int { return c.samples * c.area() }
 
-// chunks divides the current batch into chunks whose matrices are wide enough to multiply efficiently, but still fit
-// in the CPU cache.
-func (l *Conv2D) chunks(yield func(convChunk) bool) {
+// chunkSize returns the number of samples and of output lines in a chunk. Its matrices are wide enough to multiply
+// efficiently, but still fit in the CPU cache.
+func (l *Conv2D) chunkSize() (samples, lines int) {
 	const maxPixels = 512
 	// Large images usually have few channels, so unfolding takes more of the time. Smaller chunks speed it up.
 	const maxPixelsOfPartialImage = 256
 	height, width := l.Size()
-	samples, lines := maxPixels/(height*width), height
-	if samples == 0 {
-		samples, lines = 1, max(1, maxPixelsOfPartialImage/width)
+	if height*width > maxPixels {
+		return 1, max(1, maxPixelsOfPartialImage/width)
 	}
-	for sample := 0; sample < l.x.Rows; sample += samples {
-		for line := 0; line < height; line += lines {
-			if !yield(convChunk{sample, min(samples, l.x.Rows-sample), line, min(lines, height-line), width}) {
-				return
-			}
+	return maxPixels / (height * width), height
+}
+
+func (l *Conv2D) chunksPerSample() int {
+	_, lines := l.chunkSize()
+	height, _ := l.Size()
+	return (height + lines - 1) / lines
+}
+
+func (l *Conv2D) numChunks() int {
+	samples, _ := l.chunkSize()
+	return (l.x.Rows + samples - 1) / samples * l.chunksPerSample()
+}
+
+// chunk returns the i-th chunk of the current batch.
+func (l *Conv2D) chunk(i int) convChunk {
+	samples, lines := l.chunkSize()
+	height, width := l.Size()
+	perSample := l.chunksPerSample()
+	sample, line := i/perSample*samples, i%perSample*lines
+	return convChunk{sample, min(samples, l.x.Rows-sample), line, min(lines, height-line), width}
+}
+
+// chunks yields the chunks of the current batch in order.
+func (l *Conv2D) chunks(yield func(convChunk) bool) {
+	for i := range l.numChunks() {
+		if !yield(l.chunk(i)) {
+			return
 		}
 	}
 }
 
-// outputViews locates the chunk's i-th sample in output, which is y or dy, and in l.byChannel. Both results have one
+// outputViews locates the chunk's i-th sample in output, which is y or dy, and in w.byChannel. Both results have one
 // row per channel, and chunk.area() columns.
-func (l *Conv2D) outputViews(output Matrix, chunk convChunk, i int) (inOutput, inScratch simd.Strided) {
-	inOutput = simd.Strided{Data: output.Row(chunk.firstSample + i)[chunk.firstLine*chunk.width:], Stride: l.outputArea()}
-	inScratch = simd.Strided{Data: l.byChannel[i*chunk.area():], Stride: chunk.pixels()}
+func (w convWorker) outputViews(output Matrix, chunk convChunk, i int) (inOutput, inScratch simd.Strided) {
+	inOutput = simd.Strided{Data: output.Row(chunk.firstSample + i)[chunk.firstLine*chunk.width:], Stride: w.outputArea()}
+	inScratch = simd.Strided{Data: w.byChannel[i*chunk.area():], Stride: chunk.pixels()}
 	return inOutput, inScratch
 }
 
-// groupByChannel copies a chunk of dy into l.byChannel, so that row i of that matrix holds channel i of all the
-// chunk's samples.
-func (l *Conv2D) groupByChannel(dy Matrix, chunk convChunk) {
-	l.byChannel = gemm.Grow(l.byChannel, l.Out*chunk.pixels())
+// groupByChannel copies the channels [from, to) of a chunk of dy into w.byChannel, so that row i of that matrix holds
+// channel i of all the chunk's samples.
+func (w convWorker) groupByChannel(dy Matrix, chunk convChunk, from, to int) {
+	w.byChannel = gemm.Grow(w.byChannel, w.Out*chunk.pixels())
 	for i := range chunk.samples {
-		inOutput, inScratch := l.outputViews(dy, chunk, i)
-		simd.Copy(inScratch, inOutput, l.Out, chunk.area())
+		inOutput, inScratch := w.outputViews(dy, chunk, i)
+		simd.Copy(inScratch.From(from, 0), inOutput.From(from, 0), to-from, chunk.area())
 	}
 }
 
-// groupBySample is the inverse of groupByChannel: it copies l.byChannel into a chunk of y.
-func (l *Conv2D) groupBySample(y Matrix, chunk convChunk) {
+// groupBySample is the inverse of groupByChannel: it copies w.byChannel into a chunk of y.
+func (w convWorker) groupBySample(y Matrix, chunk convChunk) {
 	for i := range chunk.samples {
-		inOutput, inScratch := l.outputViews(y, chunk, i)
-		simd.Copy(inOutput, inScratch, l.Out, chunk.area())
+		inOutput, inScratch := w.outputViews(y, chunk, i)
+		simd.Copy(inOutput, inScratch, w.Out, chunk.area())
 	}
 }
 
-// unfold expands the input of a chunk into l.cols (im2col), like PyTorch's nn.Unfold. Each row of l.cols holds the
+// unfold expands the input of a chunk into w.cols (im2col), like PyTorch's nn.Unfold. Each row of w.cols holds the
 // input values that one kernel weight multiplies, with zeros for padding.
-func (l *Conv2D) unfold(chunk convChunk) {
-	l.cols = gemm.Grow(l.cols, l.fanIn()*chunk.pixels())
-	regions, stride := l.findRegions(chunk), l.stride()
-	for channel := range l.In {
-		cols, image := l.channelViews(l.x, chunk, channel)
-		if l.Padding > 0 {
+func (w convWorker) unfold(chunk convChunk) {
+	w.cols = gemm.Grow(w.cols, w.fanIn()*chunk.pixels())
+	regions, stride := w.findRegions(chunk), w.stride()
+	for channel := range w.In {
+		cols, image := w.channelViews(w.x, chunk, channel)
+		if w.Padding > 0 {
 			clear(cols.Data)
 		}
 		for _, r := range regions {
@@ -84,11 +106,11 @@ func (l *Conv2D) unfold(chunk convChunk) {
 	}
 }
 
-// fold is the backward pass of unfold (col2im): it adds the gradients in l.cols to l.dx.
-func (l *Conv2D) fold(chunk convChunk) {
-	regions, stride := l.findRegions(chunk), l.stride()
-	for channel := range l.In {
-		cols, image := l.channelViews(l.dx, chunk, channel)
+// fold is the backward pass of unfold (col2im): it adds the gradients in w.cols to w.dx.
+func (w convWorker) fold(chunk convChunk) {
+	regions, stride := w.findRegions(chunk), w.stride()
+	for channel := range w.In {
+		cols, image := w.channelViews(w.dx, chunk, channel)
 		for _, r := range regions {
 			addSpaced(image.From(0, r.imageOffset), cols.From(0, r.colsOffset), r.height, r.width, stride)
 		}
@@ -109,12 +131,12 @@ func addSpaced(dst, src simd.Strided, rows, cols, step int) {
 	}
 }
 
-// channelViews locates an input channel of a chunk in l.cols and in input, which is x or dx. In both results, moving
+// channelViews locates an input channel of a chunk in w.cols and in input, which is x or dx. In both results, moving
 // down by one row corresponds to the next output line.
-func (l *Conv2D) channelViews(input Matrix, chunk convChunk, channel int) (cols, image simd.Strided) {
-	size := l.Kernel * l.Kernel * chunk.pixels()
-	cols = simd.Strided{Data: l.cols[channel*size:][:size], Stride: chunk.width}
-	image = simd.Strided{Data: input.Data[(chunk.firstSample*l.In+channel)*l.Height*l.Width:], Stride: l.stride() * l.Width}
+func (w convWorker) channelViews(input Matrix, chunk convChunk, channel int) (cols, image simd.Strided) {
+	size := w.Kernel * w.Kernel * chunk.pixels()
+	cols = simd.Strided{Data: w.cols[channel*size:][:size], Stride: chunk.width}
+	image = simd.Strided{Data: input.Data[(chunk.firstSample*w.In+channel)*w.Height*w.Width:], Stride: w.stride() * w.Width}
 	return cols, image
 }
 
@@ -126,30 +148,30 @@ type inputRegion struct {
 
 // findRegions returns the nonempty input regions of a chunk, which are the same in each channel. The result is valid
 // until the next call.
-func (l *Conv2D) findRegions(chunk convChunk) []inputRegion {
-	l.regions = l.regions[:0]
-	stride := l.stride()
-	for ky := range l.Kernel {
-		top, bottom := l.unpaddedRange(ky, l.Height, chunk.firstLine, chunk.firstLine+chunk.lines)
-		for kx := range l.Kernel {
-			left, right := l.unpaddedRange(kx, l.Width, 0, chunk.width)
+func (w convWorker) findRegions(chunk convChunk) []inputRegion {
+	w.regions = w.regions[:0]
+	stride := w.stride()
+	for ky := range w.Kernel {
+		top, bottom := w.unpaddedRange(ky, w.Height, chunk.firstLine, chunk.firstLine+chunk.lines)
+		for kx := range w.Kernel {
+			left, right := w.unpaddedRange(kx, w.Width, 0, chunk.width)
 			if top >= bottom || left >= right {
 				continue
 			}
 			region := inputRegion{
-				colsOffset:  (ky*l.Kernel+kx)*chunk.pixels() + (top-chunk.firstLine)*chunk.width + left,
-				imageOffset: (top*stride+ky-l.Padding)*l.Width + left*stride + kx - l.Padding,
+				colsOffset:  (ky*w.Kernel+kx)*chunk.pixels() + (top-chunk.firstLine)*chunk.width + left,
+				imageOffset: (top*stride+ky-w.Padding)*w.Width + left*stride + kx - w.Padding,
 				height:      bottom - top,
 				width:       right - left,
 			}
 			for range chunk.samples {
-				l.regions = append(l.regions, region)
+				w.regions = append(w.regions, region)
 				region.colsOffset += chunk.area()
-				region.imageOffset += l.In * l.Height * l.Width
+				region.imageOffset += w.In * w.Height * w.Width
 			}
 		}
 	}
-	return l.regions
+	return w.regions
 }
 
 // unpaddedRange narrows the range [from, to) of output positions along one axis to those for which kernel position k

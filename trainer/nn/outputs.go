@@ -16,7 +16,7 @@ type outputPool struct {
 	isEnabled    bool // whether the current layer may return a pooled buffer
 	buffers      []outputBuffer
 	overwritable Matrix // the current layer's input, if it is a pooled buffer that nothing reads afterwards
-	conv         convScratch
+	conv         convScratches
 	mul          gemm.Multiplier // shared by all layers; borrowed from the first layer that needs one
 }
 

@@ -1,33 +1,39 @@
 package gemm
 
-// A Team runs tasks that each compute many small matrix products. Such products are too small to divide among
-// threads, and packing their operands would take much of the time. So a Team divides the tasks instead, and requires
-// operands that a kernel can use in place.
-//
-// A Team is not safe for concurrent use.
+// A Team runs tasks that each compute many matrix products, with one Multiplier for each thread. That suits products
+// that are too small to divide among threads. A Team is not safe for concurrent use.
 type Team struct {
-	TileRows, TileCols int // the size of the tiles in which the products are computed
+	TileRows, TileCols int // the size of the tiles; see NewPanelTeam
 
 	runner      *taskRunner
 	multipliers []Multiplier // indexed by thread
 }
 
-// NewTeam returns a Team with the number of threads that was passed to Use. It rounds like m, except that it replaces
-// OpenBLAS, which packs the operands of every call, with an assembly kernel if the CPU supports one.
+// NewTeam returns a Team with the threads and the results of m. For OpenBLAS, which has its own threads, the Team has
+// only one.
 func NewTeam(m Multiplier) *Team {
-	const colsWithoutKernel = 64
-	threads := max(1, int(selectedThreads.Load()))
-	if _, isGo := m.(goGemm); isGo {
-		return newTeam(1, colsWithoutKernel, threads, func() Multiplier { return goGemm{newTaskRunner(1)} })
+	const tileRows, tileCols = 1, 64 // any size would do
+	switch m := m.(type) {
+	case *blockedGemm:
+		return newTeam(tileRows, tileCols, len(m.workspaces), func() Multiplier { return newBlockedGemm(m.kernel, 1) })
+	case goGemm:
+		return newTeam(tileRows, tileCols, 1+len(m.helperFuncs), func() Multiplier { return goGemm{newTaskRunner(1)} })
 	}
-	if kernels := supportedKernels(); len(kernels) > 0 {
-		return newKernelTeam(kernels[0], threads)
-	}
-	return newTeam(1, colsWithoutKernel, 1, func() Multiplier { return m }) // OpenBLAS has its own threads
+	return newTeam(tileRows, tileCols, 1, func() Multiplier { return m })
 }
 
-func newKernelTeam(k kernel, threads int) *Team {
-	return newTeam(k.rows, k.cols, threads, func() Multiplier { return &panelGemm{k} })
+// NewPanelTeam is like NewTeam, for products so small that packing their operands would take much of the time. They
+// must have the layout NN or TN, and N must equal TileCols. C and A need space for M rounded up to a multiple of
+// TileRows, and the additional rows of C receive unspecified values.
+//
+// OpenBLAS packs the operands of every call, so an assembly kernel replaces it if the CPU supports one.
+func NewPanelTeam(m Multiplier) *Team {
+	kernels := supportedKernels()
+	if _, isGo := m.(goGemm); isGo || len(kernels) == 0 {
+		return NewTeam(m)
+	}
+	k := kernels[0]
+	return newTeam(k.rows, k.cols, max(1, int(selectedThreads.Load())), func() Multiplier { return &panelGemm{k} })
 }
 
 func newTeam(tileRows, tileCols, threads int, newMultiplier func() Multiplier) *Team {
@@ -43,11 +49,8 @@ func (t *Team) ThreadsFor(work int64) int { return t.runner.threadsForWork(work)
 
 // Run calls task for each index in [0, numTasks), on at most the given number of threads, which must come from
 // ThreadsFor. It waits for all calls to finish.
-//
-// Products for the task's Multiplier must have the layout NN or TN, and N must equal TileCols. C and A need space for
-// M rounded up to a multiple of TileRows. The additional rows of C receive unspecified values.
-func (t *Team) Run(threads, numTasks int, task func(index int, m Multiplier)) {
-	t.runner.runOn(threads, numTasks, func(_ *Product, index, thread int) { task(index, t.multipliers[thread]) })
+func (t *Team) Run(threads, numTasks int, task func(index, thread int, m Multiplier)) {
+	t.runner.runOn(threads, numTasks, func(_ *Product, index, thread int) { task(index, thread, t.multipliers[thread]) })
 }
 
 // panelGemm is a Multiplier for products in which B is a single panel. It copies nothing.

@@ -23,7 +23,7 @@ func (c *convolution) run(team *gemm.Team) {
 	threads := team.ThreadsFor(tiles.work(c.src.channels, c.dst.channels))
 	numGroups := min(ceilDiv(threads, tiles.numChunks()), ceilDiv(c.dst.channels, team.TileCols))
 	numChunks := min(roundUp(tiles.numChunks(), ceilDiv(threads, numGroups)), tiles.rows())
-	team.Run(threads, numChunks*numGroups, func(i int, m gemm.Multiplier) {
+	team.Run(threads, numChunks*numGroups, func(i, _ int, m gemm.Multiplier) {
 		c.compute(team, m, tiles.chunk(numChunks, i/numGroups), part(c.dst.channels, team.TileCols, numGroups, i%numGroups))
 	})
 }

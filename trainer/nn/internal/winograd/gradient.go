@@ -19,7 +19,7 @@ func (g *weightGradient) run(team *gemm.Team) {
 	threads := team.ThreadsFor(tiles.work(in, out))
 	outGroups := min(threads, ceilDiv(out, team.TileCols))
 	inGroups := min(threads/outGroups, ceilDiv(in, minInChannels))
-	team.Run(threads, inGroups*outGroups, func(i int, m gemm.Multiplier) {
+	team.Run(threads, inGroups*outGroups, func(i, _ int, m gemm.Multiplier) {
 		ins, outs := part(in, minInChannels, inGroups, i/outGroups), part(out, team.TileCols, outGroups, i%outGroups)
 		for j := range tiles.numChunks() {
 			g.add(team, m, tiles.chunk(tiles.numChunks(), j), ins, outs)

@@ -30,7 +30,7 @@ const (
 )
 
 // Conv describes a convolution. Its methods take images as [samples channels height width], and weights as
-// [Out In 3 3].
+// [Out In 3 3]. Their team must come from gemm.NewPanelTeam.
 type Conv struct {
 	In, Out       int // the number of channels
 	Height, Width int // the size of an input image

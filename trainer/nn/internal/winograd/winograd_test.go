@@ -8,6 +8,7 @@ import (
 	"slices"
 	"testing"
 
+	_ "github.com/shardfeed/shardfeed/internal/testsupport/testenv"
 	"github.com/shardfeed/shardfeed/trainer/nn/internal/gemm"
 )
 
@@ -82,7 +83,7 @@ func newTeam(t *testing.T, library string, threads int) *gemm.Team {
 		t.Skip(err)
 	}
 	defer gemm.Use("", 1)
-	return gemm.NewTeam(gemm.Current().New())
+	return gemm.NewPanelTeam(gemm.Current().New())
 }
 
 func forEachLibrary(t *testing.T, test func(t *testing.T, library string)) {
