@@ -38,6 +38,7 @@ internal/value < batch github.com/apache/arrow/go/v15
 batch    <
 sampler  <
 shards   < github.com/apache/arrow/go/v15 github.com/google/flatbuffers github.com/ebitengine/purego
+shards/images/internal/fastpng < github.com/klauspost/compress
 shards/internal/discover < go.yaml.in/yaml/v3 github.com/zeebo/xxh3
 shards/internal/format < github.com/apache/arrow/go/v15 github.com/parquet-go github.com/klauspost/compress google.golang.org/protobuf
 shards/internal/hashcode < github.com/zeebo/xxh3
