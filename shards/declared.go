@@ -120,13 +120,13 @@ func declaredForColumns(path string, opts Options, columns []Column) []coltype.T
 	if isPipe(path) {
 		return nil
 	}
-	if s, err := newStream(path, opts.forDeclaredTypes(), forStream, scan.Config{NoHead: true}); err == nil {
+	if s, err := newStream(path, opts.forDeclaredTypes(), forStream, scan.Config{NoHead: true}); err == nil { // else DeclaredInFiles reports it
 		defer s.Close()
-		if types, err := s.inner.DeclaredTypes(); err == nil && declaresAll(types, columns) {
+		if types, err := s.inner.DeclaredTypes(); err == nil && declaresAll(types, columns) { // else DeclaredInFiles reports it
 			return types
 		}
 	}
-	return DeclaredInFiles(path, opts) // reports an error of the attempt above, if it persists
+	return DeclaredInFiles(path, opts)
 }
 
 // declaresAll reports whether types has an entry for each of the columns.

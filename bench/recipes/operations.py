@@ -245,7 +245,7 @@ OPERATIONS = [
     Operation("max-pool", "3×3 max pooling", 8, "images/s", "PyTorch", max_pool, has_memory_formats=True),
     Operation("progressive-jpeg", "progressive JPEG", 64, "images/s", "OpenCV", progressive_jpeg, write_progressive),
     Operation("small-png", "32×32 PNG", 2048, "images/s", "OpenCV", small_png, write_small_png),
-    Operation("weighted-order", "a weighted order", 10_000_000, "samples/s", "PyTorch", weighted_order),
+    Operation("weighted-order", "a weighted order", 5_000_000, "samples/s", "PyTorch", weighted_order),
     Operation("bucketed-order", "a bucketed order", 2_000_000, "samples/s", "NumPy", bucketed_order),
     Operation("large-rows", "pipeline.Own with large rows", 1024, "rows/s", "NumPy", large_rows),
     Operation(

@@ -162,7 +162,7 @@ var operationRows = []speedupRow{
 	{recipe: "go-max-pool", work: "3×3 max pooling, forward and backward"},
 	{recipe: "go-progressive-jpeg", work: "progressive JPEG images, center crop"},
 	{recipe: "go-small-png", work: "32×32 PNG images"},
-	{recipe: "go-weighted-order", work: "a weighted order of 10M samples"},
+	{recipe: "go-weighted-order", work: "a weighted order of 5M samples"},
 	{recipe: "go-bucketed-order", work: "a bucketed order of 2M samples"},
 	{recipe: "go-large-rows", work: "`pipeline.Own` with rows of 150 KB"},
 	{recipe: "go-checkpoint-save", work: "saving a checkpoint of 80 MB"},
