@@ -99,6 +99,8 @@ func (m *measurement[T]) readFirstEpoch(ctx context.Context) (t trial, err error
 	m.update(func(r *Report) {
 		m.isWarm = isComplete
 		r.FirstPass = summarizeTrials(t)
+		// Opening and prefetching inflate the first epoch's CPU time, so its advice must not name a number of cores.
+		r.FirstPass.Stats.Pace = pace.WithCoresNeeded(r.FirstPass.Stats.Pace, 0)
 		r.Best = r.FirstPass
 	})
 	return t, err

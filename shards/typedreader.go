@@ -129,7 +129,7 @@ func (r *TypedReader) chooseKeys(x *exactCopier) bool {
 	flat, whole := r.flat.columns, r.whole.columns
 	hasImages := slices.ContainsFunc(flat, func(c Column) bool { return c.Kind == "image" }) // avoid decoding images in both tables
 	inFiles := func() []coltype.Type {
-		if x.hasRichTypes {
+		if x.hasRichTypes { // the schema declares the types, so no rows have to be decoded
 			return declaredForColumns(x.path, x.wholeOpts, whole)
 		}
 		return DeclaredInFiles(x.path, x.wholeOpts)

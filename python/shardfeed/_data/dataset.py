@@ -24,7 +24,7 @@ from .._batches.step import row_numbers
 from .._feed.calls import Caller, ColumnInfo, Ended, TableInfo
 from .._feed.layout import Layout
 from .._feed.process import Feed
-from .._feed.rows import iter_rows
+from .._feed.rows import decode, try_decode_all
 from .._feed.tables import Table
 from .._options import images as image_options
 from .._options.checks import integer, seconds
@@ -457,13 +457,14 @@ class Dataset(_Base):
 
     def _rows(self, indices: list[int]) -> list[dict[str, Any]]:
         """Read rows by index, replacing bad rows if skip_bad is set."""
-        return [
-            self._replacement_for(index, row) if isinstance(row, Exception) else row
-            for index, row in zip(indices, self._fetch(indices))
-        ]
+        payload = self._fetch(indices)
+        if (decoded := try_decode_all(payload)) is not None:
+            return decoded
+        rows = decode(payload)
+        return [self._row_or_replacement(rows, k, number) for k, number in enumerate(indices)]
 
-    def _fetch(self, indices: list[int]) -> Iterator[dict[str, Any] | Exception]:
-        """Fetch rows by index from the reader process. Yield each row, or its error if it is unreadable."""
+    def _fetch(self, indices: list[int]) -> bytearray:
+        """Fetch encoded rows by index from the reader process. An unreadable row raises an error when decoded."""
         options = self._files.options
         # Random crops and flips are seeded by the epoch, which a Dataset does not know. Draw one from the global random
         # number generator, which loaders seed.
@@ -475,7 +476,7 @@ class Dataset(_Base):
             allowed = allowed_replacements(self)
             if not all(bitmap_contains(allowed, row) for row in read):
                 payload = self._ask(methodcaller("rows", epoch, 0, indices, allowed=allowed))
-        return iter_rows(payload)
+        return payload
 
     def _replaces_rows(self) -> bool:
         """Report whether this Dataset replaces unreadable rows with readable ones (the skip_bad option).
@@ -502,35 +503,35 @@ class Dataset(_Base):
                 has_retried = True
                 self._close_feed()
 
-    def _replacement_for(self, row_index: int, error: Exception) -> dict[str, Any]:
-        """Return a replacement for a row that failed with error, or raise error if skip_bad does not allow that.
+    def _row_or_replacement(self, rows: Sequence[dict[str, Any]], position: int, row_index: int) -> dict[str, Any]:
+        """Return rows[position], or a replacement row if it is unreadable and skip_bad allows skipping it.
 
         row_index is the row's index in the dataset. The replacement is the next readable row that is not held out.
         """
-        limit = min(self._files.options.get("skip_bad", 0), self._table["samples"] - 1)
         candidates = None
         while True:
-            is_skippable = isinstance(error, OSError) and is_bad_row(error)
-            if not is_skippable or not may_skip(row_index, self._skipped, limit):
-                raise error
-            candidates = candidates or replacement_candidates(
-                row_index, self._table["samples"], allowed_replacements(self)
-            )
-            replacement = next(candidates, None)
-            if replacement is None:
-                raise error
-            if row_index not in self._skipped:
-                self._skipped.add(row_index)
-                warn(
-                    f"Skipping row {row_index}: {message_of(error)}. Row {replacement} is used instead. "
-                    "Replacements can come from "
-                    "anywhere in this Dataset, so make sure that it contains no validation rows if you train on "
-                    "it. Dataset.select() or Dataset.split() can remove them."
+            try:
+                return rows[position]
+            except OSError as error:
+                limit = min(self._files.options.get("skip_bad", 0), self._table["samples"] - 1)
+                if not may_skip(row_index, self._skipped, limit) or not is_bad_row(error):
+                    raise
+                candidates = candidates or replacement_candidates(
+                    row_index, self._table["samples"], allowed_replacements(self)
                 )
-            row = next(self._fetch([replacement]))
-            if not isinstance(row, Exception):
-                return row
-            row_index, error = replacement, row
+                replacement = next(candidates, None)
+                if replacement is None:
+                    raise
+                if row_index not in self._skipped:
+                    self._skipped.add(row_index)
+                    warn(
+                        f"Skipping row {row_index}: {message_of(error)}. Row {replacement} is used instead. "
+                        "Replacements can come from "
+                        "anywhere in this Dataset, so make sure that it contains no validation rows if you train on "
+                        "it. Dataset.select() or Dataset.split() can remove them."
+                    )
+            row_index = replacement
+            rows, position = decode(self._fetch([row_index])), 0
 
 
 if TYPE_CHECKING:
