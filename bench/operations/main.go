@@ -32,8 +32,9 @@ var (
 type operation func(ctx context.Context, g *local.Group, n int) (repeat func() error, err error)
 
 var operations = map[string]operation{
-	"resnet18-inference": infer(nn.ResNet18(3, 224, 224, 1000), 3, 224, 224),
-	"mlp-row":            infer(nn.MLP(784, 1024, 1024, 10), 784),
+	"resnet18-training":  network(train, nn.ResNet18(3, 224, 224, 1000), 3, 224, 224),
+	"resnet18-inference": network(infer, nn.ResNet18(3, 224, 224, 1000), 3, 224, 224),
+	"mlp-row":            network(infer, nn.MLP(784, 1024, 1024, 10), 784),
 	"max-pool":           maxPool,
 	"progressive-jpeg":   decode(pipeline.Images{Height: 224, Width: 224, Crop: "center", Resize: 256}),
 	"small-png":          decode(pipeline.Images{}),
@@ -91,8 +92,16 @@ func generate[T any](n int, next func() T) []T {
 	return values
 }
 
-// infer computes the logits of net for n inputs of the given shape.
-func infer(net []nn.Layer, shape ...int) operation {
+// A networkUse says what a repetition does with a network.
+type networkUse int
+
+const (
+	infer networkUse = iota // computes the logits
+	train                   // makes a step of SGD
+)
+
+// network runs net on n inputs of the given shape.
+func network(use networkUse, net []nn.Layer, shape ...int) operation {
 	return func(ctx context.Context, g *local.Group, n int) (func() error, error) {
 		values := n
 		for _, size := range shape {
@@ -104,10 +113,14 @@ func infer(net []nn.Layer, shape ...int) operation {
 			return nil, err
 		}
 		model := &nn.Classifier{Net: net}
-		_, err = trainer.New(ctx, g, model, &optim.SGD{LR: optim.Constant(0.001)}, trainer.Config{}) // initializes the weights
+		ddp, err := trainer.New(ctx, g, model, &optim.SGD{LR: optim.Constant(0.001)}, trainer.Config{}) // initializes the weights
 		var logits []float32
 		return func() (err error) {
-			logits, err = model.Logits(ctx, b, logits[:0])
+			if use == train {
+				_, err = ddp.Step(ctx, b)
+			} else {
+				logits, err = model.Logits(ctx, b, logits[:0])
+			}
 			return err
 		}, err
 	}

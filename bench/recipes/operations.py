@@ -77,6 +77,24 @@ def resnet(folder: Path, count: int, channels_last: bool) -> Repeat:
     return partial(torch.inference_mode()(net.forward), torch_input((count, 3, 224, 224), channels_last))
 
 
+def resnet_step(folder: Path, count: int, channels_last: bool) -> Repeat:
+    import torch
+    import torchvision
+
+    net = torchvision.models.resnet18()
+    if channels_last:
+        net = net.to(memory_format=torch.channels_last)
+    optimizer = torch.optim.SGD(net.parameters(), 0.001, fused=True)
+    images, labels = torch_input((count, 3, 224, 224), channels_last), torch.zeros(count, dtype=torch.int64)
+
+    def step() -> None:
+        optimizer.zero_grad()
+        torch.nn.functional.cross_entropy(net(images), labels).backward()
+        optimizer.step()
+
+    return step
+
+
 def mlp(folder: Path, count: int) -> Repeat:
     import torch
     from torch.nn import Linear, ReLU, Sequential
@@ -240,6 +258,9 @@ PEERS = {
 }
 TENSOR_GB = 4 * TENSOR_VALUES / 1e9
 OPERATIONS = [
+    Operation(
+        "resnet18-training", "training ResNet-18", 8, "images/s", "PyTorch", resnet_step, has_memory_formats=True
+    ),
     Operation("resnet18-inference", "ResNet-18 inference", 8, "images/s", "PyTorch", resnet, has_memory_formats=True),
     Operation("mlp-row", "MLP inference on one row", 1, "rows/s", "PyTorch", mlp),
     Operation("max-pool", "3×3 max pooling", 8, "images/s", "PyTorch", max_pool, has_memory_formats=True),

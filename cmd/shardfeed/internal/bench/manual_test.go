@@ -157,6 +157,7 @@ var goRows = []speedupRow{
 }
 
 var operationRows = []speedupRow{
+	{recipe: "go-resnet18-training", work: "a training step of ResNet-18 on 8 images"},
 	{recipe: "go-resnet18-inference", work: "ResNet-18 inference on 8 images"},
 	{recipe: "go-mlp-row", work: "MLP inference on one row"},
 	{recipe: "go-max-pool", work: "3×3 max pooling, forward and backward"},
