@@ -47,7 +47,7 @@ func overviewConfigs(base bench.Config) []bench.Config {
 	loader := configFor([]string{"jpeg", "image", "tokens"}, "load/loader")
 	pinned := configFor([]string{"image", "tokens"}, "wait")
 	pinned.Peers = nil // no peer runs on the simulated device
-	trainer := configFor(nil, "allreduce", "ddp", "resnet18")
+	trainer := configFor(nil, "allreduce", "ddp")
 	return []bench.Config{sampler, batch, loader, pinned, trainer}
 }
 
@@ -75,7 +75,6 @@ var overviewRows = []overviewRow{
 	{"trainer", "DDP, an MLP on 1 CPU rank", "ddp", "mnist, 1 rank", ""},
 	{"trainer", "DDP, an MLP on 2 CPU ranks", "ddp", "mnist, 2 ranks", ""},
 	{"trainer", "DDP, each system's best of 1 and 2 ranks", "ddp", bestRankCount, ""},
-	{"trainer", "ResNet-18 on 1 thread", "resnet18", "8 images of 224×224, 1 thread", ""},
 }
 
 // An overviewNote is a sentence below the table. It gives the results of two workloads for which a ratio would
