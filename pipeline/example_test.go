@@ -16,6 +16,18 @@ import (
 	"github.com/shardfeed/shardfeed/sampler"
 )
 
+// numbers is a dataset of the given length, in which row i has the ID i.
+type numbers int
+
+func (n numbers) Len() int { return int(n) }
+func (n numbers) Read(_ context.Context, step batch.Step) (*batch.Batch, error) {
+	var values []int64
+	for _, sample := range step.Samples {
+		values = append(values, int64(sample))
+	}
+	return batch.From(step, batch.Values("id", values))
+}
+
 // This example stops a run after two steps, and resumes it with a different batch size.
 func ExamplePipeline_Resume() {
 	ctx := context.Background()

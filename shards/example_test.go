@@ -151,7 +151,7 @@ func ExampleOptions_matrices() {
 
 // This example lists the columns of a dataset that was saved by the Hugging Face datasets library.
 func ExampleTable_Columns() {
-	table, err := shards.Open("testdata/huggingface/images", shards.Options{})
+	table, err := shards.Open("../internal/storage/testdata/huggingface/images", shards.Options{})
 	if err != nil {
 		fmt.Println(err)
 		return

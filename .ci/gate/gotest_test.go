@@ -69,20 +69,20 @@ func TestGoStepInputFiles(t *testing.T) {
 
 func TestQuickModeSelectsAffectedPackages(t *testing.T) {
 	var packages []goPackage
-	for _, name := range []string{"", "/loader", "/shards", "/shards/internal/scan", "/shards/images", "/trainer"} {
+	for _, name := range []string{"", "/loader", "/shards", "/internal/storage/scan", "/shards/images", "/trainer"} {
 		packages = append(packages, goPackage{ImportPath: module + name})
 	}
-	plain, raced := quickPackages(packages, []string{"shards/internal/scan/scan.go", "trainer/testdata/a.json"})
-	if want := []string{"./loader", "./shards", "./shards/internal/scan", "./trainer"}; !slices.Equal(plain, want) {
+	plain, raced := quickPackages(packages, []string{"internal/storage/scan/scan.go", "trainer/testdata/a.json"})
+	if want := []string{"./loader", "./shards", "./internal/storage/scan", "./trainer"}; !slices.Equal(plain, want) {
 		t.Errorf("plain: %v, want %v", plain, want)
 	}
-	if want := []string{"./shards/internal/scan"}; !slices.Equal(raced, want) {
+	if want := []string{"./internal/storage/scan"}; !slices.Equal(raced, want) {
 		t.Errorf("with the race detector: %v, want %v", raced, want)
 	}
 }
 
 func TestQuickModeSelectsObjectStoragePackages(t *testing.T) {
-	const source = "shards/internal/source"
+	const source = "internal/storage/source"
 	packages := []goPackage{{ImportPath: module + "/" + source}, {ImportPath: module + "/" + source + "/s3"}, {ImportPath: module + "/trainer"}}
 	want := []string{"./" + source, "./" + source + "/s3"}
 	for _, file := range []string{"/objects.go", "/internal/remote/retry.go", "/s3/list.go"} {

@@ -117,10 +117,10 @@ func quickPackages(packages []goPackage, changed []string) (plain, withRace []st
 }
 
 // testGroupDir maps a package directory to the root of the group of packages that are tested together, which is
-// normally dir itself. shards/internal/source and its subpackages form one group, because much of their shared code
+// normally dir itself. internal/storage/source and its subpackages form one group, because much of their shared code
 // is covered only by the object store tests.
 func testGroupDir(dir string) string {
-	const source = "shards/internal/source"
+	const source = "internal/storage/source"
 	dir = path.Clean(dir)
 	if strings.HasPrefix(dir, source+"/") {
 		return source

@@ -9,10 +9,10 @@ import (
 var (
 	// coreRacePackages matches the packages that are tested with the race detector on every change. Package pipeline
 	// is handled separately: see pipelineRaceTests.
-	coreRacePackages = regexp.MustCompile(`^\./(batch|loader|pinned|pipeline/internal|internal/(base|waiting)|cmd/shardfeed/internal/feed)(/|$)`)
+	coreRacePackages = regexp.MustCompile(`^\./(batch|loader|pinned|internal/engine|internal/(base|waiting)|cmd/shardfeed/internal/feed)(/|$)`)
 	// timingSensitivePackages matches the packages whose tests have wall-clock deadlines, which are hard to meet
 	// under the race detector.
-	timingSensitivePackages = regexp.MustCompile(`/(bench|cmd/shardfeed|shards/internal/source(/.*)?|trainer/ranks/.*)$`)
+	timingSensitivePackages = regexp.MustCompile(`/(bench|cmd/shardfeed|internal/storage/source(/.*)?|trainer/ranks/.*)$`)
 )
 
 // pipelineRaceTests matches the concurrency tests of package pipeline. Its remaining tests check sampling orders,
@@ -54,7 +54,7 @@ func (p goPackage) isConcurrent() bool {
 	if name == "./cmd/shardfeed" {
 		return true // its tests exercise the goroutines of all other packages
 	}
-	if strings.HasPrefix(name, "./shards/internal/source/") {
+	if strings.HasPrefix(name, "./internal/storage/source/") {
 		return true // the object store tests exercise the goroutines of package source
 	}
 	return slices.ContainsFunc(p.Imports, func(imported string) bool {

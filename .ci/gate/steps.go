@@ -171,7 +171,7 @@ func (p *plan) lintGo() {
 	p.add(step{name: "tidy", command: "go mod tidy -diff", inputs: isBuildInput})
 	p.addAfterBuild(step{name: "staticcheck", command: ".ci/staticcheck ./... ./.ci/gate ./.ci/wine/compare", inputs: isBuildInput})
 	// The nocloud tag affects only these packages.
-	p.addAfterBuild(step{name: "nocloud", command: "go build -tags nocloud ./shards/internal/source/...", inputs: isBuildInput})
+	p.addAfterBuild(step{name: "nocloud", command: "go build -tags nocloud ./internal/storage/source/...", inputs: isBuildInput})
 	p.addAfterBuild(uncachedGoTest("other-systems", p.onLoopback+"go test ./internal/lint -run OtherSystems -systems darwin,windows", isBuildInput))
 	p.addAfterBuild(step{name: "core-32-bit", command: "GOARCH=386 CGO_ENABLED=0 go build ./sampler ./batch ./loader ./pinned", inputs: isBuildInput})
 	// This result is never cached, because the vulnerability database changes.

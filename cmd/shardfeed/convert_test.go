@@ -25,10 +25,10 @@ import (
 func TestConvertPreservesDigests(t *testing.T) {
 	t.Parallel()
 	flags := map[string][]string{
-		"../../shards/testdata/huggingface/nulls":        {"--fill", "list=0,pair=0,image=0"}, // its lists contain nulls
-		"../../shards/testdata/huggingface/splits/train": nil,
+		"../../internal/storage/testdata/huggingface/nulls":        {"--fill", "list=0,pair=0,image=0"}, // its lists contain nulls
+		"../../internal/storage/testdata/huggingface/splits/train": nil,
 	}
-	for _, file := range []string{"../../shards/internal/format/testdata/expected.json", "../../shards/testdata/huggingface/expected.json"} {
+	for _, file := range []string{"../../internal/storage/format/testdata/expected.json", "../../internal/storage/testdata/huggingface/expected.json"} {
 		text, err := os.ReadFile(file)
 		if err != nil {
 			t.Fatal(err)
@@ -77,7 +77,7 @@ func TestConvertOutputIsReadableFromPython(t *testing.T) {
 		t.Skipf("no pyarrow to compare with: %v, %s; SHARDFEED_PYTHON may name a python that has it", err, bytes.TrimSpace(out))
 	}
 	dir := t.TempDir()
-	for _, source := range []string{"testdata/convert.jsonl", "../../shards/testdata/huggingface/images"} {
+	for _, source := range []string{"testdata/convert.jsonl", "../../internal/storage/testdata/huggingface/images"} {
 		mustRun(t, "convert", source, "--rows", "2", "--out", filepath.Join(dir, strings.TrimSuffix(filepath.Base(source), ".jsonl")))
 	}
 	if out, err := exec.Command(python, "testdata/convert.py", dir).CombinedOutput(); err != nil {

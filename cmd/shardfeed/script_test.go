@@ -39,7 +39,7 @@ func TestScripts(t *testing.T) {
 		Files: files,
 		Cmds:  map[string]func(*testscript.TestScript, bool, []string){"exits": runAndCheckExitStatus, "idx": writeIDX, "digests": checkDigests},
 		Setup: func(env *testscript.Env) error {
-			dir, err := filepath.Abs("../../shards/testdata/huggingface")
+			dir, err := filepath.Abs("../../internal/storage/testdata/huggingface")
 			env.Setenv(testenv.IsolatedVariable, "1")
 			env.Setenv("GORACE", os.Getenv("GORACE"))
 			env.Setenv("SHARDFEED_TOKEN", os.Getenv("SHARDFEED_TOKEN"))
@@ -48,7 +48,7 @@ func TestScripts(t *testing.T) {
 			env.Setenv("SLASHWORK", filepath.ToSlash(env.WorkDir))              // $WORK as it appears in messages
 			env.Setenv(portable.Variable, os.Getenv(portable.Variable))
 			env.Setenv("DATASETS", dir)
-			env.Setenv("IMAGES", filepath.Join(filepath.Dir(dir), "..", "internal", "format", "testdata", "images"))
+			env.Setenv("IMAGES", filepath.Join(filepath.Dir(dir), "..", "format", "testdata", "images"))
 			return err
 		},
 	})

@@ -11,10 +11,10 @@ import (
 	"testing"
 
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/storage/upload"
 	"github.com/shardfeed/shardfeed/internal/testsupport/testserver"
 	"github.com/shardfeed/shardfeed/pipeline/convert"
 	"github.com/shardfeed/shardfeed/shards"
-	"github.com/shardfeed/shardfeed/shards/upload"
 )
 
 // The codes of hash:N are the same as in an earlier release, whether they come from the original file, or from the

@@ -11,9 +11,9 @@ import (
 	"testing"
 
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/storage/upload"
 	"github.com/shardfeed/shardfeed/internal/testsupport/testserver"
 	"github.com/shardfeed/shardfeed/shards"
-	"github.com/shardfeed/shardfeed/shards/upload"
 )
 
 // An upload that an earlier release completed is readable. An upload that it left unfinished resumes after the last

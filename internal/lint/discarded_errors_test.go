@@ -25,10 +25,10 @@ var mayDiscardErrors = map[string]string{
 	"examples": "they are short on purpose", "internal/testsupport": "it serves tests", "internal/cudasim": "it serves tests",
 	"internal/platform": "it inspects the machine", "internal/waiting": "it inspects the machine", "pinned": "it inspects the machine",
 	"trainer/ranks": "it inspects the machine", "cmd/shardfeed/internal/doctor": "it inspects the machine",
-	"internal/files/cachedir": "the cache is verified when it is read", "shards/internal/filecopy": "the original is read instead",
-	"pipeline/internal/groups": "it caches what can be computed again", "cmd/shardfeed/internal/mnist": "it caches what can be computed again",
-	"shards/internal/cache/related.go": "it only reuses other cache entries", "cmd/shardfeed/internal/cache": "it only lists and removes the cache",
-	"shards/internal/source/header_cache.go": "the file is read instead", "shards/internal/source/listing_cache.go": "the server is asked instead",
+	"internal/files/cachedir": "the cache is verified when it is read", "internal/storage/filecopy": "the original is read instead",
+	"internal/engine/groups": "it caches what can be computed again", "cmd/shardfeed/internal/mnist": "it caches what can be computed again",
+	"internal/storage/cache/related.go": "it only reuses other cache entries", "cmd/shardfeed/internal/cache": "it only lists and removes the cache",
+	"internal/storage/source/header_cache.go": "the file is read instead", "internal/storage/source/listing_cache.go": "the server is asked instead",
 }
 
 // mentionsErrors matches a doc comment that says what its function does if a file cannot be accessed.
@@ -116,7 +116,7 @@ func (a accessors) has(s sourceFile, call *ast.CallExpr) bool {
 
 func findAccessors(sources []sourceFile) accessors {
 	// Package source reaches the storage through an interface, which the search below cannot follow.
-	found := accessors{"shards/internal/source.Sibling": true, "shards/internal/source.Open": true, "shards/internal/source.Get": true}
+	found := accessors{"internal/storage/source.Sibling": true, "internal/storage/source.Open": true, "internal/storage/source.Get": true}
 	for before := 0; before != len(found); {
 		before = len(found)
 		for _, s := range sources {

@@ -39,10 +39,10 @@ batch    <
 sampler  <
 shards   < github.com/apache/arrow/go/v15 github.com/google/flatbuffers github.com/ebitengine/purego
 shards/images/internal/fastpng < github.com/klauspost/compress
-shards/internal/discover < go.yaml.in/yaml/v3 github.com/zeebo/xxh3
-shards/internal/format < github.com/apache/arrow/go/v15 github.com/parquet-go github.com/klauspost/compress google.golang.org/protobuf
-shards/internal/hashcode < github.com/zeebo/xxh3
-shards/internal/source < github.com/Azure/azure-sdk-for-go github.com/aws/aws-sdk-go-v2 github.com/aws/smithy-go github.com/minio/crc64nvme golang.org/x/oauth2
+internal/storage/discover < go.yaml.in/yaml/v3 github.com/zeebo/xxh3
+internal/storage/format < github.com/apache/arrow/go/v15 github.com/parquet-go github.com/klauspost/compress google.golang.org/protobuf
+internal/storage/hashcode < github.com/zeebo/xxh3
+internal/storage/source < github.com/Azure/azure-sdk-for-go github.com/aws/aws-sdk-go-v2 github.com/aws/smithy-go github.com/minio/crc64nvme golang.org/x/oauth2
 loader   <
 python   <
 pinned   < gorgonia.org/cu github.com/NVIDIA/go-nvml
@@ -62,7 +62,7 @@ examples < pipeline sampler shards loader pinned trainer
 var (
 	mayUnsafe = []string{
 		"batch", "internal/cudasim", "internal/files/mmap", "internal/platform/affinity", "internal/testsupport/faildisk",
-		"pinned", "pinned/cuda", "pinned/cuda/internal/cu", "pinned/cuda/internal/driver", "shards/images", "shards/images/internal/kerneltest", "shards/internal/cpucache", "shards/internal/ipcfile", "shards/internal/strips",
+		"pinned", "pinned/cuda", "pinned/cuda/internal/cu", "pinned/cuda/internal/driver", "shards/images", "shards/images/internal/kerneltest", "internal/storage/cpucache", "internal/storage/ipcfile", "internal/storage/strips",
 		"trainer/cuda/internal/kernels", "trainer/cuda/nccl/internal/comm", "trainer/nn/internal/gemm",
 		"trainer/ranks/local/internal/arena", "trainer/ranks/local/internal/barrier", "trainer/ranks/local/internal/shm",
 		"trainer/ranks/mpi/internal/comm",
@@ -206,7 +206,7 @@ func TestCorePackagesHaveMinimalDependencies(t *testing.T) {
 	}
 }
 
-// layers lists the packages in shards/internal, and the sibling packages that each may import.
+// layers lists the packages in internal/storage, and the sibling packages that each may import.
 const layers = `
 source    <
 hashcode  <
@@ -242,11 +242,11 @@ func TestShardsImportsRespectLayering(t *testing.T) {
 		}
 	}
 	layerOf := func(pkg string) string {
-		layer, _, _ := strings.Cut(strings.TrimPrefix(pkg, "shards/internal/"), "/")
+		layer, _, _ := strings.Cut(strings.TrimPrefix(pkg, "internal/storage/"), "/")
 		return layer
 	}
 	for _, s := range parseSources(t) {
-		if s.test || !strings.HasPrefix(s.pkg, "shards/internal/") || s.pkg == "shards/internal/format/formattest" || s.pkg == "shards/internal/scan/streamtest" {
+		if s.test || !strings.HasPrefix(s.pkg, "internal/storage/") || s.pkg == "internal/storage/format/formattest" || s.pkg == "internal/storage/scan/streamtest" {
 			continue
 		}
 		for _, p := range s.imports() {
@@ -341,7 +341,7 @@ func TestAPIDoesNotExposeThirdPartyTypes(t *testing.T) {
 			}
 		}
 		// The parquet package passes Arrow arrays to this one.
-		if s.test || len(names) == 0 || s.pkg == "shards/internal/format/arrow" {
+		if s.test || len(names) == 0 || s.pkg == "internal/storage/format/arrow" {
 			continue
 		}
 		if s.pkg == "shards/records" { // its purpose is to exchange Arrow records
@@ -351,7 +351,7 @@ func TestAPIDoesNotExposeThirdPartyTypes(t *testing.T) {
 			continue
 		}
 		for _, d := range exportedDecls(s.File) {
-			if s.pkg == "shards/internal/ipcfile" && d.name == "Typed" { // Typed receives Arrow arrays from another package
+			if s.pkg == "internal/storage/ipcfile" && d.name == "Typed" { // Typed receives Arrow arrays from another package
 				continue
 			}
 			ast.Inspect(d.signature, func(n ast.Node) bool {

@@ -45,8 +45,8 @@ var releasedPlumbing = strings.Fields(`
 	shards.Table.TypedReader
 	shards.TypedReader
 	shards/images.Replayer
-	shards/output.package
-	shards/typed.package
+	internal/storage/output.package
+	internal/storage/typed.package
 `)
 
 func TestNoNewPlumbingIsExported(t *testing.T) {

@@ -32,14 +32,14 @@ var mayDiffer = []string{
 type allowlist map[string]string
 
 var mayFuse = allowlist{
-	"internal/torchrand/normal:fma": "the product is exact",
-	"loader:Add":                    "it computes statistics",
-	"pipeline/internal/stream:hasMuchLowerExactYield":     "it only decides about a warning",
-	"pipeline/internal/stream:hasMuchLowerEstimatedYield": "it only decides about a warning",
-	"shards/images:hamming":                               "setExact reports a weight that depends on the last bits",
-	"shards/images:lanczos":                               "as hamming",
-	"shards/images:sinc":                                  "as hamming",
-	"shards/images/internal/pixels:mulAdd32":              "it follows Pillow",
+	"internal/torchrand/normal:fma":                     "the product is exact",
+	"loader:Add":                                        "it computes statistics",
+	"internal/engine/stream:hasMuchLowerExactYield":     "it only decides about a warning",
+	"internal/engine/stream:hasMuchLowerEstimatedYield": "it only decides about a warning",
+	"shards/images:hamming":                             "setExact reports a weight that depends on the last bits",
+	"shards/images:lanczos":                             "as hamming",
+	"shards/images:sinc":                                "as hamming",
+	"shards/images/internal/pixels:mulAdd32":            "it follows Pillow",
 }
 
 var mayUseInexactMath = allowlist{

@@ -18,8 +18,8 @@ package convert
 // 0.1, shards of 300 rows and 2 parts. The test split has one shard and train has three. Part 0 writes the
 // test shard and the first train shard, and part 1 the other two.
 //
-// conversion.run (conversion.go) copies the rows with package shards/typed, as Python's write does, so
-// that times, decimals and nested values keep their Arrow types. It leaves the rest to package shards/output,
+// conversion.run (conversion.go) copies the rows with package internal/storage/typed, as Python's write does, so
+// that times, decimals and nested values keep their Arrow types. It leaves the rest to package internal/storage/output,
 // which records finished work, and publishes the output when the last part is done.
 //
 // Parts that read different data must not be joined, since the result would be wrong without an error.

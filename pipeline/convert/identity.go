@@ -8,10 +8,10 @@ import (
 	"strconv"
 
 	"github.com/shardfeed/shardfeed/internal/base/fault"
+	"github.com/shardfeed/shardfeed/internal/engine/filesum"
 	"github.com/shardfeed/shardfeed/internal/files/job"
 	"github.com/shardfeed/shardfeed/internal/files/slashpath"
-	"github.com/shardfeed/shardfeed/pipeline/internal/filesum"
-	"github.com/shardfeed/shardfeed/shards/upload"
+	"github.com/shardfeed/shardfeed/internal/storage/upload"
 )
 
 // identity describes the input and options of a conversion, on which all of its parts (processes) must agree.

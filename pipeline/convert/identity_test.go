@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/shardfeed/shardfeed/pipeline/internal/filesum"
+	"github.com/shardfeed/shardfeed/internal/engine/filesum"
 	"github.com/shardfeed/shardfeed/shards"
 )
 

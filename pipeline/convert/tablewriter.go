@@ -6,9 +6,9 @@ import (
 	"io/fs"
 
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/storage/typed"
 	"github.com/shardfeed/shardfeed/internal/value/coltype"
 	"github.com/shardfeed/shardfeed/shards"
-	"github.com/shardfeed/shardfeed/shards/typed"
 )
 
 // tableWriter writes one output table (a directory of shards) of a conversion. Another process may be writing

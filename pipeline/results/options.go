@@ -7,8 +7,8 @@ import (
 
 	"github.com/shardfeed/shardfeed/internal/base/lazy"
 	"github.com/shardfeed/shardfeed/internal/encoding/stabletext"
+	"github.com/shardfeed/shardfeed/internal/engine/filesum"
 	"github.com/shardfeed/shardfeed/pipeline"
-	"github.com/shardfeed/shardfeed/pipeline/internal/filesum"
 )
 
 // lenientOptions matches the Options of a shards.Origin that only decide whether something is an error. A job may

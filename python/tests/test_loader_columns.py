@@ -12,7 +12,7 @@ import pytest
 from shardfeed import write
 from test_loader import make
 
-SETS = pathlib.Path(__file__).parents[2] / "shards/testdata/huggingface"
+SETS = pathlib.Path(__file__).parents[2] / "internal/storage/testdata/huggingface"
 
 
 CORPUS = [pathlib.Path(os.environ["SHARDFEED_CORPUS"], "huggingface")] if os.environ.get("SHARDFEED_CORPUS") else []

@@ -10,10 +10,10 @@ import (
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/rows/traits"
+	"github.com/shardfeed/shardfeed/internal/storage/format"
+	arrowfile "github.com/shardfeed/shardfeed/internal/storage/format/arrow"
+	"github.com/shardfeed/shardfeed/internal/storage/schema"
 	"github.com/shardfeed/shardfeed/shards"
-	"github.com/shardfeed/shardfeed/shards/internal/format"
-	arrowfile "github.com/shardfeed/shardfeed/shards/internal/format/arrow"
-	"github.com/shardfeed/shardfeed/shards/internal/schema"
 )
 
 // maxCachedPlans is the maximum number of conversion plans that ToBatch caches.

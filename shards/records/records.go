@@ -21,9 +21,9 @@ import (
 	"github.com/apache/arrow/go/v15/arrow/memory"
 
 	"github.com/shardfeed/shardfeed/batch"
+	arrowfile "github.com/shardfeed/shardfeed/internal/storage/format/arrow"
+	"github.com/shardfeed/shardfeed/internal/storage/mapped"
 	"github.com/shardfeed/shardfeed/shards"
-	arrowfile "github.com/shardfeed/shardfeed/shards/internal/format/arrow"
-	"github.com/shardfeed/shardfeed/shards/internal/mapped"
 )
 
 // Open returns a table with the rows of the given records, which must all have the same schema. To shuffle the rows,

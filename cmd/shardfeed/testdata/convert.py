@@ -16,7 +16,7 @@ got = read("convert").to_pylist()
 want = [json.loads(line) for line in open(here / "convert.jsonl", encoding="utf-8")]
 assert got == want, f"{got}\n{want}"
 
-saved = here / "../../../shards/testdata/huggingface/images"
+saved = here / "../../../internal/storage/testdata/huggingface/images"
 want = pa.concat_tables([pa.ipc.open_stream(f).read_all() for f in sorted(glob.glob(f"{saved}/*.arrow"))])
 got = read("images")
 assert [x["bytes"] for x in got["image"].to_pylist()] == [x["bytes"] for x in want["image"].to_pylist()]

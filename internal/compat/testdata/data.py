@@ -12,7 +12,7 @@ import pandas
 import pyarrow as pa
 import pyarrow.parquet as pq
 
-FORMATS = pathlib.Path("shards/internal/format/testdata")
+FORMATS = pathlib.Path("internal/storage/format/testdata")
 OUT = pathlib.Path(sys.argv[1])
 
 

@@ -1,6 +1,6 @@
 """Detect rows that the tokenizer has already padded, for which a generated attention mask would be wrong.
 
-Go checks stored rows, in pipeline/internal/document/padding.go. It never sees the results of a Python transform, so
+Go checks stored rows, in internal/engine/document/padding.go. It never sees the results of a Python transform, so
 this module applies the same rule to the first batches that Python collates.
 """
 

@@ -55,7 +55,7 @@ Python only converts the state. Loader.load_state_dict merges a list of states (
 Position.load. resuming.py converts the state to Go's sampler.Cursor, and Reader.resume sends that to the reader
 process, which was started with the new rank, world size and batch size.
 
-Go decides where to resume. Pipeline.Resume (pipeline/pipeline.go and resume.go) checks that the data matches.
+Go decides where to resume. Pipeline.Resume (internal/engine/pipeline.go and resume.go) checks that the data matches.
 sampler.Distributed.Resume (sampler/cursor.go) compares the order, seed and tail, and computes the step. The state
 above has consumed 10 * 32 = 320 positions, so:
 

@@ -1,7 +1,7 @@
 """Cache the bookmarks of Streams, so that they survive if the reader process exits.
 
 A Stream is read in lanes, each a sequence of files. Bookmarks record how far each lane has read, and how many rows were
-delivered. Go encodes them as a string of space-separated words: see pipeline/internal/streamstate.
+delivered. Go encodes them as a string of space-separated words: see internal/engine/streamstate.
 
 Python requests the bookmarks at each state_dict call, and about once per second during an iteration. It caches each
 answer with its position, an (epoch, batch) pair. Resuming with bookmarks from an earlier position still yields the

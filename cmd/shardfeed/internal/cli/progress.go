@@ -13,7 +13,7 @@ import (
 
 	"github.com/shardfeed/shardfeed/internal/base/printable"
 	"github.com/shardfeed/shardfeed/internal/files/disk"
-	"github.com/shardfeed/shardfeed/shards"
+	"github.com/shardfeed/shardfeed/internal/storage"
 )
 
 // When standard error is not a terminal, progress is first logged after firstLogDelay, and then every logInterval.
@@ -86,7 +86,7 @@ func (b *ProgressBar) Clear() {
 
 // ShowProgress installs callbacks in opts that print progress, skipped rows and warnings. An existing opts.Warn is
 // kept. Call done to erase the progress line once the dataset is open.
-func ShowProgress(cmd *cobra.Command, opts *shards.Options) (done func()) {
+func ShowProgress(cmd *cobra.Command, opts *storage.Options) (done func()) {
 	var mu sync.Mutex
 	var bar ProgressBar
 	withLock := func(f func()) {
@@ -103,8 +103,8 @@ func ShowProgress(cmd *cobra.Command, opts *shards.Options) (done func()) {
 			})
 		}
 	}
-	opts.Progress = func(p shards.Progress) { withLock(func() { bar.Show(formatProgress("reading", p)) }) }
-	opts.Stalled = func(p shards.Progress, over bool) {
+	opts.Progress = func(p storage.Progress) { withLock(func() { bar.Show(formatProgress("reading", p)) }) }
+	opts.Stalled = func(p storage.Progress, over bool) {
 		if over {
 			withLock(bar.Clear)
 		} else {
@@ -116,7 +116,7 @@ func ShowProgress(cmd *cobra.Command, opts *shards.Options) (done func()) {
 
 // formatProgress formats p as a status line that starts with activity. The source path comes last, because long lines
 // are truncated.
-func formatProgress(activity string, p shards.Progress) string {
+func formatProgress(activity string, p storage.Progress) string {
 	if p.Waiting != "" && p.Bytes == 0 {
 		return "waiting: " + p.Waiting
 	}

@@ -9,7 +9,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/shardfeed/shardfeed/shards"
+	"github.com/shardfeed/shardfeed/internal/storage"
 )
 
 func TestProgressIsRateLimitedWhenStderrIsRedirected(t *testing.T) {
@@ -21,11 +21,11 @@ func TestProgressIsRateLimitedWhenStderrIsRedirected(t *testing.T) {
 	defer func(old *os.File) { os.Stderr = old }(os.Stderr)
 	os.Stderr = log
 	synctest.Test(t, func(t *testing.T) {
-		var opts shards.Options
+		var opts storage.Options
 		ShowProgress(new(cobra.Command), &opts)()
 		for _, seconds := range []int64{5, 5, 50} {
 			for s := range seconds {
-				opts.Stalled(shards.Progress{Source: "s3://b/x", Bytes: s * 2e6, TotalBytes: 2e8, Elapsed: time.Duration(s) * time.Second}, s == seconds-1)
+				opts.Stalled(storage.Progress{Source: "s3://b/x", Bytes: s * 2e6, TotalBytes: 2e8, Elapsed: time.Duration(s) * time.Second}, s == seconds-1)
 				time.Sleep(time.Second) // on synctest's fake clock
 			}
 		}

@@ -8,12 +8,12 @@ import (
 
 	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/cli"
 	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/input"
-	"github.com/shardfeed/shardfeed/shards"
+	"github.com/shardfeed/shardfeed/internal/storage"
 )
 
 // indexOptions holds the flags of the index command.
 type indexOptions struct {
-	shards.IndexOptions
+	storage.IndexOptions
 	input     *input.Flags
 	out, part string
 	json      bool
@@ -66,7 +66,7 @@ func (o *indexOptions) run(cmd *cobra.Command, sources []string) (err error) {
 	o.Options = o.input.Options
 	o.Context = cmd.Context()
 	done := cli.ShowProgress(cmd, &o.Options)
-	complete, err := shards.WriteIndex(path, o.out, o.IndexOptions)
+	complete, err := storage.WriteIndex(path, o.out, o.IndexOptions)
 	done()
 	switch {
 	case err != nil:

@@ -5,8 +5,8 @@ import (
 	"encoding/json"
 	"os"
 
-	"github.com/shardfeed/shardfeed/shards"
-	"github.com/shardfeed/shardfeed/shards/upload"
+	"github.com/shardfeed/shardfeed/internal/storage"
+	"github.com/shardfeed/shardfeed/internal/storage/upload"
 )
 
 // summary is the JSON object that "convert --json" prints for each output directory.
@@ -30,7 +30,7 @@ func datasetSize(ctx context.Context, dir string) (upload.Size, error) {
 	if upload.IsURL(dir) {
 		return upload.SizeOf(ctx, dir)
 	}
-	table, err := shards.Open(dir, shards.Options{Nulls: true})
+	table, err := storage.Open(dir, storage.Options{Nulls: true})
 	if err != nil {
 		return upload.Size{}, err
 	}

@@ -9,7 +9,7 @@ import (
 	"sync/atomic"
 
 	"github.com/shardfeed/shardfeed/batch"
-	"github.com/shardfeed/shardfeed/pipeline"
+	"github.com/shardfeed/shardfeed/internal/engine"
 )
 
 var errUnknownCall = errors.New("feed: received an unknown request from Python; " +
@@ -153,7 +153,7 @@ func (s *server) dispatch(ctx context.Context, c Call) ([]byte, error) {
 	case c.Resume != nil:
 		return s.resume(*c.Resume)
 	case c.ParseOrder != nil:
-		return json.Marshal(pipeline.ParseOrder(*c.ParseOrder))
+		return json.Marshal(engine.ParseOrder(*c.ParseOrder))
 	case c.CompareFiles != nil:
 		return s.compareFiles(c.CompareFiles[0], c.CompareFiles[1])
 	case c.Resolve != nil:

@@ -7,7 +7,7 @@ import (
 	"runtime/debug"
 	"slices"
 
-	"github.com/shardfeed/shardfeed/pipeline"
+	"github.com/shardfeed/shardfeed/internal/engine"
 )
 
 // Operation describes a pipeline.Dataset that is derived from other datasets. Name selects the operation, such as
@@ -16,14 +16,14 @@ type Operation struct {
 	Name string
 	Of   []Request // the input datasets; each has a Path and read options, or a nested Operation
 
-	pipeline.Packing          // arguments of "pack"; other operations also use Length and Column
-	Keep             []string // overrides Packing.Keep
-	Names            []string // source names for "mix", or nil
-	Seed             uint64
-	Rest             bool    // selects the second of the two datasets that a split returns
-	Size             float64 // bucket size limit; if 0, Length is used
-	Integers         *Array[int]
-	Floats           *Array[float64]
+	engine.Packing          // arguments of "pack"; other operations also use Length and Column
+	Keep           []string // overrides Packing.Keep
+	Names          []string // source names for "mix", or nil
+	Seed           uint64
+	Rest           bool    // selects the second of the two datasets that a split returns
+	Size           float64 // bucket size limit; if 0, Length is used
+	Integers       *Array[int]
+	Floats         *Array[float64]
 }
 
 func (r Request) hasSources() bool {
@@ -37,23 +37,23 @@ const keptColumnsGCPercent = 25
 
 // buildDataset recursively builds the dataset that r describes. packing holds the settings of the enclosing "pack"
 // operation, or is zero if there is none.
-func (s *server) buildDataset(r Request, packing pipeline.Packing) (d pipeline.Dataset, err error) {
+func (s *server) buildDataset(r Request, packing engine.Packing) (d engine.Dataset, err error) {
 	op := r.Operation
 	if op == nil {
 		cfg, err := r.config()
 		if r.Stream != nil {
 			return s.buildStream(r, cfg, packing), err
 		}
-		return pipeline.Files(r.Path, cfg.Options), err
+		return engine.Files(r.Path, cfg.Options), err
 	}
 	if op.Name == "pack" {
 		packing = op.Packing
-		packing.Keep = pipeline.Keep(op.Keep...)
+		packing.Keep = engine.Keep(op.Keep...)
 	}
 	if len(op.Keep) > 0 && os.Getenv("GOGC") == "" {
 		debug.SetGCPercent(keptColumnsGCPercent)
 	}
-	sets := make([]pipeline.Dataset, len(op.Of))
+	sets := make([]engine.Dataset, len(op.Of))
 	for i, part := range op.Of {
 		if d, err = s.buildDataset(part, packing); err != nil {
 			return d, err
@@ -71,29 +71,29 @@ func (s *server) buildDataset(r Request, packing pipeline.Packing) (d pipeline.D
 	case op.Name == "weighted":
 		return d.Weighted(floats, op.Length), nil
 	case op.Name == "concat":
-		return pipeline.Concat(sets...), nil
+		return engine.Concat(sets...), nil
 	case op.Name == "mix" && op.Names != nil && len(op.Names) == len(sets) && len(floats) == len(sets):
-		return pipeline.MixNamed(namedSources(op.Names, sets, floats), op.Length), nil
+		return engine.MixNamed(namedSources(op.Names, sets, floats), op.Length), nil
 	case op.Name == "mix":
-		return pipeline.Mix(sets, floats, op.Length), nil
+		return engine.Mix(sets, floats, op.Length), nil
 	case op.Name == "pack":
 		return d.Pack(packing), nil
 	case op.Name == "bucket":
-		return d.BucketBy(pipeline.Bucketing{Size: cmp.Or(op.Size, float64(op.Length)), Column: op.Column, Lengths: floats}), nil
+		return d.BucketBy(engine.Bucketing{Size: cmp.Or(op.Size, float64(op.Length)), Column: op.Column, Lengths: floats}), nil
 	}
 	return d, fmt.Errorf("feed: unknown operation %q; "+
 		"check that the Python package and the shardfeed command are the same version", op.Name)
 }
 
-func namedSources(names []string, sets []pipeline.Dataset, weights []float64) (sources []pipeline.Source) {
+func namedSources(names []string, sets []engine.Dataset, weights []float64) (sources []engine.Source) {
 	for i, name := range names {
-		sources = append(sources, pipeline.Source{Name: name, Data: sets[i], Weight: weights[i]})
+		sources = append(sources, engine.Source{Name: name, Data: sets[i], Weight: weights[i]})
 	}
 	return sources
 }
 
 // chooseSplit selects one of the two datasets produced by a split: rest if op.Rest is set, and first otherwise.
-func (op *Operation) chooseSplit(first, rest pipeline.Dataset) pipeline.Dataset {
+func (op *Operation) chooseSplit(first, rest engine.Dataset) engine.Dataset {
 	if op.Rest {
 		return rest
 	}

@@ -9,8 +9,8 @@ import (
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/feed/jobs"
 	"github.com/shardfeed/shardfeed/internal/base/fault"
+	"github.com/shardfeed/shardfeed/internal/engine"
 	"github.com/shardfeed/shardfeed/internal/remote/redact"
-	"github.com/shardfeed/shardfeed/pipeline"
 )
 
 // invalidRequest marks an error as caused by invalid arguments, so that Python raises ValueError. Errors that occur
@@ -70,11 +70,11 @@ func (r *Request) paths() []string {
 // optionStructs maps the struct names that appear in error messages to the types whose fields Python sets. "Options"
 // maps to Config, which embeds it.
 var optionStructs = map[string]reflect.Type{
-	"Options":   reflect.TypeFor[pipeline.Config](),
-	"Config":    reflect.TypeFor[pipeline.Config](),
-	"Images":    reflect.TypeFor[pipeline.Images](),
-	"Streaming": reflect.TypeFor[pipeline.Streaming](),
-	"Packing":   reflect.TypeFor[pipeline.Packing](),
+	"Options":   reflect.TypeFor[engine.Config](),
+	"Config":    reflect.TypeFor[engine.Config](),
+	"Images":    reflect.TypeFor[engine.Images](),
+	"Streaming": reflect.TypeFor[engine.Streaming](),
+	"Packing":   reflect.TypeFor[engine.Packing](),
 }
 
 // pythonNameOverrides lists the options whose Python name is not simply the Go name in snake case.

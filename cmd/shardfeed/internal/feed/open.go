@@ -14,12 +14,12 @@ import (
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/feed/rows"
+	"github.com/shardfeed/shardfeed/internal/engine"
 	"github.com/shardfeed/shardfeed/internal/platform/cores"
+	"github.com/shardfeed/shardfeed/internal/storage"
 	"github.com/shardfeed/shardfeed/internal/waiting/stall"
 	"github.com/shardfeed/shardfeed/loader"
-	"github.com/shardfeed/shardfeed/pipeline"
 	"github.com/shardfeed/shardfeed/sampler"
-	"github.com/shardfeed/shardfeed/shards"
 )
 
 // handleOpenRequest reads the initial Request from c, opens the pipeline, and responds with the dataset's metadata or
@@ -101,7 +101,7 @@ func (s *server) open(ctx context.Context, c callConn) error {
 	if r.Scan != nil {
 		return s.openScan(ctx, cfg)
 	}
-	data := pipeline.Files(r.Path, shards.Options{})
+	data := engine.Files(r.Path, storage.Options{})
 	s.arena = &arena{
 		TempFile:   &s.tempFile,
 		Share:      s.shareMemory,
@@ -110,7 +110,7 @@ func (s *server) open(ctx context.Context, c callConn) error {
 		classes:    map[int]*sizeClass{},
 	}
 	if r.Operation != nil || r.Stream != nil {
-		if data, err = s.buildDataset(r, pipeline.Packing{}); err != nil {
+		if data, err = s.buildDataset(r, engine.Packing{}); err != nil {
 			return err
 		}
 		s.arena.ExtraBytes += 8 * r.BatchSize // space for each sample's source index
@@ -126,9 +126,9 @@ func (s *server) open(ctx context.Context, c callConn) error {
 	switch {
 	case r.Length != nil:
 		// Python reads and pads the rows itself, so omit the options that New would reject.
-		cfg.Options = shards.Options{SkipBad: cfg.SkipBad, Skipped: cfg.Skipped, Alloc: cfg.Alloc, Warn: cfg.Warn}
-		cfg.Images = pipeline.Images{}
-		s.pipeline, err = pipeline.New(indexOnlyData{*r.Length, s.arena}, cfg)
+		cfg.Options = storage.Options{SkipBad: cfg.SkipBad, Skipped: cfg.Skipped, Alloc: cfg.Alloc, Warn: cfg.Warn}
+		cfg.Images = engine.Images{}
+		s.pipeline, err = engine.New(indexOnlyData{*r.Length, s.arena}, cfg)
 	case r.AsRows:
 		if s.rows, err = rows.Open(ctx, data, cfg); err == nil {
 			s.rows.Keep = r.Keep
@@ -226,7 +226,7 @@ func (s *server) setColumns() (err error) {
 }
 
 // config returns a copy of r.Config, completed with defaults and with settings derived from the other fields of r.
-func (r Request) config() (cfg pipeline.Config, err error) {
+func (r Request) config() (cfg engine.Config, err error) {
 	cfg = r.Config
 	if cfg.Workers == 0 {
 		cfg.Workers = r.coresPerRank(runtime.NumCPU())
@@ -268,8 +268,8 @@ func parseColumnValues(texts map[string]*string) (values map[string]float64, err
 
 // describeColumns returns the descriptions of p's columns that Python needs to interpret a batch. Python has no
 // ragged arrays, so it returns an error if r.Pad does not specify how to handle a column of variable-length lists.
-func (r Request) describeColumns(p *pipeline.Pipeline) (all []Column, err error) {
-	if p.Buckets() != "" || slices.ContainsFunc(p.Columns(), func(c shards.Column) bool { return c.Kind == "offsets" }) {
+func (r Request) describeColumns(p *engine.Pipeline) (all []Column, err error) {
+	if p.Buckets() != "" || slices.ContainsFunc(p.Columns(), func(c storage.Column) bool { return c.Kind == "offsets" }) {
 		return r.describePaddedColumns(p.Columns())
 	}
 	for _, c := range p.Columns() {
@@ -318,7 +318,7 @@ func missingPadError(column string) error {
 
 // describePaddedColumns is the variant of describeColumns for bucketed or packed datasets, in which variable-length
 // numeric columns are always padded.
-func (r Request) describePaddedColumns(columns []shards.Column) (all []Column, err error) {
+func (r Request) describePaddedColumns(columns []storage.Column) (all []Column, err error) {
 	for name, value := range r.Pad {
 		if value == nil {
 			return nil, fmt.Errorf("the pad value for column %q cannot be None because bucketed and packed rows are always "+

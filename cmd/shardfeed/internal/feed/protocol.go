@@ -6,10 +6,10 @@ import (
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/feed/rows"
+	"github.com/shardfeed/shardfeed/internal/engine"
 	"github.com/shardfeed/shardfeed/internal/rows/skipping"
-	"github.com/shardfeed/shardfeed/pipeline"
+	"github.com/shardfeed/shardfeed/internal/storage"
 	"github.com/shardfeed/shardfeed/sampler"
-	"github.com/shardfeed/shardfeed/shards"
 )
 
 // Kinds of messages from Python. A message starts with its kind, followed by the integers listed in the comment. A
@@ -53,7 +53,7 @@ const (
 
 // Request describes a pipeline to open. Python sets the fields of Config by their names.
 type Request struct {
-	pipeline.Config
+	engine.Config
 	// Fill and Pad override the fields of Config. The numbers are sent as strings, because JSON cannot represent
 	// infinity. A nil entry in Pad leaves the column ragged.
 	Fill, Pad map[string]*string
@@ -149,9 +149,9 @@ type Table struct {
 	Declared []byte `json:"declared,omitempty"`
 
 	// The following fields are set only in response to Request.Scan.
-	Listing *shards.Listing     `json:"listing,omitempty"`
-	Files   []shards.StreamFile `json:"files,omitempty"`
-	Known   []byte              `json:"known,omitempty"`
+	Listing *storage.Listing     `json:"listing,omitempty"`
+	Files   []storage.StreamFile `json:"files,omitempty"`
+	Known   []byte               `json:"known,omitempty"`
 }
 
 // ResumeResult is the response to Call.Resume: the position at which to continue.

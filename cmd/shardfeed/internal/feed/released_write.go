@@ -12,7 +12,7 @@ import (
 	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/feed/rows"
 	"github.com/shardfeed/shardfeed/internal/base/fault"
 	"github.com/shardfeed/shardfeed/internal/remote/redact"
-	"github.com/shardfeed/shardfeed/shards"
+	"github.com/shardfeed/shardfeed/internal/storage"
 )
 
 // setLegacyColumnTypes fills in Column.Unit and Column.Fields in s.table.Stored. When shardfeed.write resumes a job
@@ -44,7 +44,7 @@ func (s *server) setLegacyColumnTypes(ctx context.Context) {
 
 // fieldTypes returns the types of the numeric fields nested in column, keyed by flattened name, such as "column.x".
 // flat lists the flattened columns of all source datasets. Fields whose type differs between sources are omitted.
-func fieldTypes(column string, flat []shards.Column) map[string]batch.Type {
+func fieldTypes(column string, flat []storage.Column) map[string]batch.Type {
 	types, differs := map[string]batch.Type{}, map[string]bool{}
 	for _, c := range flat {
 		if c.Kind != "number" || !strings.HasPrefix(c.Name, column+".") || differs[c.Name] {
@@ -63,7 +63,7 @@ func fieldTypes(column string, flat []shards.Column) map[string]batch.Type {
 // inspectFlatColumns opens the named columns of every dataset in r, with nested fields flattened. It returns the
 // finest unit of each time column, and the flattened columns. It skips paths that fail to open, and pipes, which can
 // be read only once.
-func (r Request) inspectFlatColumns(ctx context.Context, columns []string) (units map[string]time.Duration, flat []shards.Column) {
+func (r Request) inspectFlatColumns(ctx context.Context, columns []string) (units map[string]time.Duration, flat []storage.Column) {
 	if r.Operation != nil {
 		finest := map[string]time.Duration{}
 		for _, source := range r.Operation.Of {
@@ -83,7 +83,7 @@ func (r Request) inspectFlatColumns(ctx context.Context, columns []string) (unit
 	opts.Matrices, opts.Fill, opts.FillText, opts.Pad, opts.Types, opts.Categories = nil, nil, nil, nil, nil, nil
 	opts.Alloc, opts.Unread, opts.Progress, opts.Skipped, opts.Warn = nil, nil, nil, nil, func(string) {}
 	opts.MaxLength, opts.Checksums = 0, false
-	stream, err := shards.OpenStream(r.Path, opts) // reads only the first few rows
+	stream, err := storage.OpenStream(r.Path, opts) // reads only the first few rows
 	if err != nil {
 		fault.WarnIfUnchecked(r.Options.Warn, subject, err)
 		return nil, nil
@@ -98,7 +98,7 @@ func (r Request) inspectFlatColumns(ctx context.Context, columns []string) (unit
 	if !unitsMayVary || isSequential {
 		return units, flat
 	}
-	table, err := shards.Open(r.Path, opts) // later files may have finer units
+	table, err := storage.Open(r.Path, opts) // later files may have finer units
 	if err != nil {
 		fault.WarnIfUnchecked(r.Options.Warn, subject, err)
 		return units, flat

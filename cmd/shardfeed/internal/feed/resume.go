@@ -8,8 +8,8 @@ import (
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/base/fault"
+	"github.com/shardfeed/shardfeed/internal/engine"
 	"github.com/shardfeed/shardfeed/internal/rows/fingerprint"
-	"github.com/shardfeed/shardfeed/pipeline"
 	"github.com/shardfeed/shardfeed/sampler"
 )
 
@@ -25,7 +25,7 @@ func (s *server) resume(c sampler.Cursor) ([]byte, error) {
 		result.Order = orderOf(epoch + 1)
 		result.OldFiles = &EpochTable{epoch, orderOf(epoch), s.pipeline.Sampler().Order.Len(), s.pipeline.Steps()}
 	}
-	result.Recorded = pipeline.ParseOrder(result.Order).Recorded
+	result.Recorded = engine.ParseOrder(result.Order).Recorded
 	return json.Marshal(result)
 }
 

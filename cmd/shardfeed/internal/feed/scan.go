@@ -10,9 +10,9 @@ import (
 	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/feed/rows"
 	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/input"
 	"github.com/shardfeed/shardfeed/internal/base/fault"
+	"github.com/shardfeed/shardfeed/internal/engine"
 	"github.com/shardfeed/shardfeed/internal/remote/redact"
-	"github.com/shardfeed/shardfeed/pipeline"
-	"github.com/shardfeed/shardfeed/shards"
+	"github.com/shardfeed/shardfeed/internal/storage"
 )
 
 // rowBits is the number of low bits that hold the row number in a scan's sample index. The higher bits hold the file
@@ -21,23 +21,23 @@ const rowBits = 36
 
 // scanWindow limits the data that one Call.Next reads. It is small because decoded images are much larger than their
 // files.
-var scanWindow = shards.WindowLimit{Rows: 256, Bytes: 4 << 20}
+var scanWindow = storage.WindowLimit{Rows: 256, Bytes: 4 << 20}
 
 // fileScan is the state of a single sequential pass over a list of files. It reads one window (a group of consecutive
 // rows) at a time. See Request.Scan.
 type fileScan struct {
-	cfg     pipeline.Config
-	stream  *shards.Stream
-	scanner *shards.Scanner
-	files   []int          // indices of the remaining files, starting with the current one
-	first   *shards.Window // the first window, if kept open because the rows.Reader uses its table
-	badRows atomic.Int64   // number of bad rows skipped
+	cfg     engine.Config
+	stream  *storage.Stream
+	scanner *storage.Scanner
+	files   []int           // indices of the remaining files, starting with the current one
+	first   *storage.Window // the first window, if kept open because the rows.Reader uses its table
+	badRows atomic.Int64    // number of bad rows skipped
 
-	limit    shards.WindowLimit
+	limit    storage.WindowLimit
 	multiple int // see shards.Scanner.EndAtMultiples
 
 	// window is the window that Call.Advance is consuming, or nil. nextRow is the index of its first unread row.
-	window  *shards.Window
+	window  *storage.Window
 	nextRow int
 }
 
@@ -53,7 +53,7 @@ type scanResult struct {
 }
 
 // openScan opens the requested files for a sequential scan, and stores their metadata in s.table.
-func (s *server) openScan(ctx context.Context, cfg pipeline.Config) (err error) {
+func (s *server) openScan(ctx context.Context, cfg engine.Config) (err error) {
 	r, t := s.request, &s.table
 	c := &fileScan{cfg: cfg, files: r.Scan.Files, limit: scanWindow, multiple: 1}
 	if r.Keep == rows.KeepSource {
@@ -63,7 +63,7 @@ func (s *server) openScan(ctx context.Context, cfg pipeline.Config) (err error) 
 	opts := rows.Options(cfg.Options)
 	opts.Context = ctx
 	if r.Scan.OnlyList {
-		listing, err := shards.List(r.Path, opts)
+		listing, err := storage.List(r.Path, opts)
 		t.Listing = &listing
 		return err
 	}
@@ -73,7 +73,7 @@ func (s *server) openScan(ctx context.Context, cfg pipeline.Config) (err error) 
 			r.Warn("skipping a row: " + redact.Text(err.Error()))
 		}
 	}
-	if c.stream, err = shards.OpenExact(r.Path, opts, r.Scan.Known); err != nil {
+	if c.stream, err = storage.OpenExact(r.Path, opts, r.Scan.Known); err != nil {
 		return err
 	}
 	if c.stream.Head() != nil {
@@ -95,8 +95,8 @@ func (s *server) openScan(ctx context.Context, cfg pipeline.Config) (err error) 
 }
 
 // initRowReader sets up s.rows to encode rows with the same schema as t, and stores the column metadata in s.table.
-func (s *server) initRowReader(ctx context.Context, t *shards.Table) (err error) {
-	if s.rows, err = rows.Open(ctx, pipeline.Borrowed(t, s.request.Path), s.scan.cfg); err != nil {
+func (s *server) initRowReader(ctx context.Context, t *storage.Table) (err error) {
+	if s.rows, err = rows.Open(ctx, engine.Borrowed(t, s.request.Path), s.scan.cfg); err != nil {
 		return err
 	}
 	s.rows.Keep = s.request.Keep
@@ -133,7 +133,7 @@ func (s *server) nextRows(ctx context.Context) ([]byte, error) {
 
 // encodeWindow encodes the rows of w for Python and closes w. If s.rows is not set up yet, it is initialized from w,
 // which then stays open.
-func (s *server) encodeWindow(ctx context.Context, w *shards.Window) ([]byte, error) {
+func (s *server) encodeWindow(ctx context.Context, w *storage.Window) ([]byte, error) {
 	c := s.scan
 	if s.rows == nil {
 		c.first = w
@@ -159,7 +159,7 @@ func (c *fileScan) fileName() string { return c.stream.Files()[c.files[0]].Name 
 
 // next returns the next window of rows, or io.EOF after the last file. A window never spans files, so its contents do
 // not depend on which other files are scanned.
-func (c *fileScan) next(ctx context.Context) (*shards.Window, error) {
+func (c *fileScan) next(ctx context.Context) (*storage.Window, error) {
 	for ; len(c.files) > 0; c.files = c.files[1:] {
 		if c.files[0] < 0 || c.files[0] >= len(c.stream.Files()) {
 			return nil, fmt.Errorf("feed: internal error: file index %d is out of range for the stream's files", c.files[0])

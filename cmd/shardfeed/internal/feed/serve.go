@@ -7,14 +7,14 @@ import (
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/feed/jobs"
 	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/feed/rows"
+	"github.com/shardfeed/shardfeed/internal/engine"
+	"github.com/shardfeed/shardfeed/internal/storage"
 	"github.com/shardfeed/shardfeed/loader"
-	"github.com/shardfeed/shardfeed/pipeline"
-	"github.com/shardfeed/shardfeed/shards"
 )
 
 // A ProgressFunc installs hooks in the options that print progress and skipped rows. Call done once the dataset is
 // open.
-type ProgressFunc func(*shards.Options) (done func())
+type ProgressFunc func(*storage.Options) (done func())
 
 // server serves the batches and rows of one pipeline to Python.
 type server struct {
@@ -23,7 +23,7 @@ type server struct {
 
 	request  Request
 	table    Table
-	pipeline *pipeline.Pipeline
+	pipeline *engine.Pipeline
 	loader   *loader.Loader[*batch.Batch] // holds the worker and prefetch settings that iterations share
 	draws    fixedDrawQueries
 	reads    readCounter

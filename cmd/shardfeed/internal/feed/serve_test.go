@@ -22,7 +22,7 @@ import (
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/rows/fingerprint"
-	"github.com/shardfeed/shardfeed/shards"
+	"github.com/shardfeed/shardfeed/internal/storage"
 )
 
 // loaderClient simulates the Python Loader, which talks to Serve over a socket.
@@ -40,7 +40,7 @@ type loaderClient struct {
 // tokens.
 func writeShards(t *testing.T, n int) string {
 	dir := filepath.Join(t.TempDir(), "data")
-	w, err := shards.Create(dir, shards.WriterConfig{RowsPerShard: n/3 + 1})
+	w, err := storage.Create(dir, storage.WriterConfig{RowsPerShard: n/3 + 1})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -64,7 +64,7 @@ func startServer(t *testing.T, request requestFields) (*loaderClient, []byte) {
 		t.Fatal(err)
 	}
 	c := &loaderClient{T: t, socket: pair[0], served: make(chan error, 1)}
-	show := func(opts *shards.Options) func() {
+	show := func(opts *storage.Options) func() {
 		opts.Skipped = func(err error) { c.skipped = append(c.skipped, err.Error()) }
 		return func() {}
 	}
@@ -266,7 +266,7 @@ func TestServeReplacesCorruptImages(t *testing.T) {
 	files := slices.Repeat([][]byte{file.Bytes()}, 12)
 	files[2], files[3], files[11] = file.Bytes()[:50], []byte("<svg>"), nil
 	data := filepath.Join(t.TempDir(), "data")
-	w, err := shards.Create(data, shards.WriterConfig{Kinds: map[string]string{"image": "image"}})
+	w, err := storage.Create(data, storage.WriterConfig{Kinds: map[string]string{"image": "image"}})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -8,14 +8,14 @@ import (
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/feed/jobs"
 	"github.com/shardfeed/shardfeed/internal/base/fault"
-	"github.com/shardfeed/shardfeed/pipeline"
-	"github.com/shardfeed/shardfeed/shards"
+	"github.com/shardfeed/shardfeed/internal/engine"
+	"github.com/shardfeed/shardfeed/internal/storage"
 )
 
 // buildStream returns the streaming dataset that r describes. Its transform, if any, runs in Python.
-func (s *server) buildStream(r Request, cfg pipeline.Config, packing pipeline.Packing) pipeline.Dataset {
+func (s *server) buildStream(r Request, cfg engine.Config, packing engine.Packing) engine.Dataset {
 	st := r.Stream
-	streaming := pipeline.Streaming{Options: cfg.Options, Name: st.Name, Length: st.Length, Lanes: st.Lanes, Window: st.Window}
+	streaming := engine.Streaming{Options: cfg.Options, Name: st.Name, Length: st.Length, Lanes: st.Lanes, Window: st.Window}
 	if s.request.OnlyListing {
 		streaming.Options.Skipped = func(error) {}
 		// Fill may name a column that the transform creates for packing
@@ -23,19 +23,19 @@ func (s *server) buildStream(r Request, cfg pipeline.Config, packing pipeline.Pa
 	}
 	if st.Transform >= 0 {
 		t := &jobs.Transform{Queue: &s.jobs, Index: st.Transform, Name: st.Name, Packing: packing, Origins: s.request.Origins}
-		t.Config = pipeline.Config{Options: cfg.Options, Images: cfg.Images, Seed: s.request.Seed}
+		t.Config = engine.Config{Options: cfg.Options, Images: cfg.Images, Seed: s.request.Seed}
 		t.Config.Warn = s.request.Warn
 		t.Keep = s.request.Keep
 		streaming.Transform = t.Run
 		streaming.Foreign = true
 	}
-	return pipeline.Stream(r.Path, streaming)
+	return engine.Stream(r.Path, streaming)
 }
 
 // installExceptionWarnings wraps opts.Skipped so that Python gets a warning whenever a row is skipped because its
 // transform raised an exception. Other skipped rows are passed to the original hook, unless they have already caused
 // a warning.
-func (s *server) installExceptionWarnings(opts *shards.Options) {
+func (s *server) installExceptionWarnings(opts *storage.Options) {
 	skipped := opts.Skipped
 	opts.Skipped = func(err error) {
 		if raised, ok := errors.AsType[*jobs.Exception](err); ok {
@@ -48,9 +48,9 @@ func (s *server) installExceptionWarnings(opts *shards.Options) {
 
 // muteStallsDuringTransform wraps opts.Stalled to suppress progress output while the main Python process is running a
 // transform. The transform may be paused in a debugger, and the output would overwrite the prompt.
-func (s *server) muteStallsDuringTransform(opts *shards.Options) {
+func (s *server) muteStallsDuringTransform(opts *storage.Options) {
 	stalled := opts.Stalled
-	opts.Stalled = func(p shards.Progress, over bool) {
+	opts.Stalled = func(p storage.Progress, over bool) {
 		if stalled != nil && (over || !s.jobs.IsMainProcessBusy()) {
 			stalled(p, over)
 		}

@@ -4,7 +4,7 @@ import (
 	"cmp"
 	"sync/atomic"
 
-	"github.com/shardfeed/shardfeed/shards"
+	"github.com/shardfeed/shardfeed/internal/storage"
 )
 
 // stallTracker records what the pipeline is currently blocked on, so that Python can include it in a timeout error.
@@ -13,9 +13,9 @@ type stallTracker struct {
 }
 
 // installHook wraps the opts.Stalled callback so that w records the cause of each stall.
-func (w *stallTracker) installHook(opts *shards.Options) {
+func (w *stallTracker) installHook(opts *storage.Options) {
 	stalled := opts.Stalled
-	opts.Stalled = func(p shards.Progress, over bool) {
+	opts.Stalled = func(p storage.Progress, over bool) {
 		if stalled != nil {
 			stalled(p, over)
 		}

@@ -14,7 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/shardfeed/shardfeed/batch"
-	"github.com/shardfeed/shardfeed/pipeline"
+	"github.com/shardfeed/shardfeed/internal/engine"
 )
 
 // callFixture holds a server with a 10-row dataset, and both ends of the socket on which Python calls that server.
@@ -32,7 +32,7 @@ func newCallFixture(t *testing.T) *callFixture {
 	a.requireNoError(err)
 	a.python, err = newUnixConn(pair[1])
 	a.requireNoError(err)
-	a.pipeline, err = pipeline.New(indexOnlyData{rows: 10}, pipeline.Config{BatchSize: 2})
+	a.pipeline, err = engine.New(indexOnlyData{rows: 10}, engine.Config{BatchSize: 2})
 	a.requireNoError(err)
 	t.Cleanup(func() {
 		a.ours.Close()

@@ -15,10 +15,10 @@ import (
 	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/writing"
 	"github.com/shardfeed/shardfeed/internal/base/printable"
 	"github.com/shardfeed/shardfeed/internal/remote/redact"
+	"github.com/shardfeed/shardfeed/internal/storage"
+	"github.com/shardfeed/shardfeed/internal/storage/typed"
+	"github.com/shardfeed/shardfeed/internal/storage/upload"
 	"github.com/shardfeed/shardfeed/internal/value/coltype"
-	"github.com/shardfeed/shardfeed/shards"
-	"github.com/shardfeed/shardfeed/shards/typed"
-	"github.com/shardfeed/shardfeed/shards/upload"
 )
 
 // When shardfeed.write reads from files, the reader process also writes the shards, so Python never has to send back
@@ -67,7 +67,7 @@ func (s *server) loadDeclaredTypes(ctx context.Context) (err error) {
 		return json.Unmarshal(r.Declared, &s.writes.declared)
 	}
 	columns := s.rows.KeyColumns()
-	s.writes.declared = shards.Declare(columns, s.table.Classes, r.schemaLoaders(ctx, shards.Options{})...)
+	s.writes.declared = storage.Declare(columns, s.table.Classes, r.schemaLoaders(ctx, storage.Options{})...)
 	for i, c := range columns {
 		if c.Kind == "value" || c.Kind == "json" {
 			s.writes.declared[i].Facts |= coltype.Mixed
@@ -86,14 +86,14 @@ func (s *server) loadDeclaredTypes(ctx context.Context) (err error) {
 
 // schemaLoaders returns one function per dataset path in r, which reads the column types from the files at that path.
 // outer holds the options of the enclosing request, which supply the default column selection.
-func (r Request) schemaLoaders(ctx context.Context, outer shards.Options) (all []func() []coltype.Type) {
+func (r Request) schemaLoaders(ctx context.Context, outer storage.Options) (all []func() []coltype.Type) {
 	opts := r.Options
 	opts.Context = ctx
 	if opts.Columns == nil {
 		opts.Columns = outer.Columns
 	}
 	if r.Operation == nil {
-		return append(all, func() []coltype.Type { return shards.DeclaredInFiles(r.Path, opts) })
+		return append(all, func() []coltype.Type { return storage.DeclaredInFiles(r.Path, opts) })
 	}
 	for _, source := range r.Operation.Of {
 		all = append(all, source.schemaLoaders(ctx, opts)...)

@@ -5,7 +5,7 @@ import (
 	"fmt"
 
 	"github.com/shardfeed/shardfeed/internal/files/disk"
-	"github.com/shardfeed/shardfeed/shards"
+	"github.com/shardfeed/shardfeed/internal/storage"
 )
 
 // fileFingerprints is the result of Call.Stamp. Unfinished writes store these hashes, and recompute their stored rows
@@ -18,7 +18,7 @@ type fileFingerprints struct {
 	Companions string `json:"companions"`
 }
 
-func fingerprintFiles(tables []*shards.Table) (fileFingerprints, error) {
+func fingerprintFiles(tables []*storage.Table) (fileFingerprints, error) {
 	var result fileFingerprints
 	versions := sha256.New()
 	for _, table := range tables {

@@ -7,7 +7,7 @@ import (
 	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/input"
 	"github.com/shardfeed/shardfeed/internal/base/fault"
 	"github.com/shardfeed/shardfeed/internal/remote/redact"
-	"github.com/shardfeed/shardfeed/shards"
+	"github.com/shardfeed/shardfeed/internal/storage"
 )
 
 // transformBatchSize is the number of rows that shardfeed.write passes to a batched transform in one call. Each file
@@ -16,7 +16,7 @@ const transformBatchSize = 64
 
 // writeScanLimit limits the window of rows that a scan reads at once for shardfeed.write. Neither a block nor a
 // transform batch ever spans two windows.
-var writeScanLimit = shards.WindowLimit{Rows: 16 * transformBatchSize, Bytes: 2 << 20}
+var writeScanLimit = storage.WindowLimit{Rows: 16 * transformBatchSize, Bytes: 2 << 20}
 
 // heldBlock describes a range of consecutive rows that Call.Advance has read and is keeping in memory for a Python
 // worker.
@@ -69,7 +69,7 @@ func (w *writeState) advance(ctx context.Context, req Advance) (result scanResul
 		return result, errUnknownCall
 	}
 	c := files.scan
-	for held := (shards.WindowLimit{}); req.Rows > 0 && held.Rows < writeScanLimit.Rows && held.Bytes < writeScanLimit.Bytes; {
+	for held := (storage.WindowLimit{}); req.Rows > 0 && held.Rows < writeScanLimit.Rows && held.Bytes < writeScanLimit.Bytes; {
 		if err = files.ensureWindow(ctx); err != nil {
 			break
 		}

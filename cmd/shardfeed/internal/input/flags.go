@@ -15,7 +15,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/shardfeed/shardfeed/batch"
-	"github.com/shardfeed/shardfeed/shards"
+	"github.com/shardfeed/shardfeed/internal/storage"
 )
 
 // LanesUsage is the help text for the --lanes flag.
@@ -24,13 +24,13 @@ const LanesUsage = "number of lanes, which is the maximum number of shards read 
 
 // Flags holds the flags that control how a dataset is read, such as --split and --fill.
 type Flags struct {
-	shards.Options
+	storage.Options
 	cmd *cobra.Command // used to translate option names in warnings into flag names
 }
 
 // New returns Flags with default values for cmd. Call Define to expose them on the command line.
 func New(cmd *cobra.Command) *Flags {
-	return &Flags{cmd: cmd, Options: shards.Options{
+	return &Flags{cmd: cmd, Options: storage.Options{
 		Fill:     map[string]float64{},
 		FillText: map[string]string{},
 		Types:    map[string]string{},
@@ -93,7 +93,7 @@ func (f *Flags) setType(column, text string) error {
 }
 
 // HasFillValue reports whether --fill specifies a replacement for nulls in column c.
-func (f *Flags) HasFillValue(c shards.Column) bool {
+func (f *Flags) HasFillValue(c storage.Column) bool {
 	_, number := f.Fill[c.Name]
 	_, text := f.FillText[c.Name]
 	_, all := f.Fill["*"]

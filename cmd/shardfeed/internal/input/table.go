@@ -16,12 +16,12 @@ import (
 	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/cli"
 	"github.com/shardfeed/shardfeed/internal/base/fault"
 	"github.com/shardfeed/shardfeed/internal/remote/redact"
-	"github.com/shardfeed/shardfeed/shards"
+	"github.com/shardfeed/shardfeed/internal/storage"
 )
 
 // Open opens the dataset at path with the options from the flags, and shows progress while doing so. Columns, Nulls,
 // Cache, Warn and Unread are taken from overrides, as is Split if it is not empty.
-func (f *Flags) Open(ctx context.Context, path string, overrides shards.Options) (*shards.Table, error) {
+func (f *Flags) Open(ctx context.Context, path string, overrides storage.Options) (*storage.Table, error) {
 	opts := f.Options
 	opts.Context = ctx
 	opts.Columns = overrides.Columns
@@ -32,11 +32,11 @@ func (f *Flags) Open(ctx context.Context, path string, overrides shards.Options)
 	opts.Split = cmp.Or(overrides.Split, f.Split)
 	done := cli.ShowProgress(f.cmd, &opts)
 	defer done()
-	return shards.Open(path, opts)
+	return storage.Open(path, opts)
 }
 
 // ReadRows reads n rows of a table, starting at first.
-func ReadRows(ctx context.Context, table *shards.Table, first, n int) (*batch.Batch, error) {
+func ReadRows(ctx context.Context, table *storage.Table, first, n int) (*batch.Batch, error) {
 	samples := make([]int, n)
 	for i := range samples {
 		samples[i] = first + i
@@ -46,7 +46,7 @@ func ReadRows(ctx context.Context, table *shards.Table, first, n int) (*batch.Ba
 
 // RowError annotates err with the dataset path and the row number. It also adds the name of the file containing the
 // row, unless that equals path or already appears in err.
-func RowError(table *shards.Table, path string, row int, err error) error {
+func RowError(table *storage.Table, path string, row int, err error) error {
 	path = redact.Path(path)
 	if file := table.File(row); file != path && !strings.Contains(err.Error(), file) {
 		return fmt.Errorf("%s: row %d (%s): %w", path, row, file, err)
@@ -57,7 +57,7 @@ func RowError(table *shards.Table, path string, row int, err error) error {
 // Splits returns the sorted split names of the dataset at path if err indicates that a split must be selected.
 // Otherwise it returns nil.
 func (f *Flags) Splits(path string, err error) []string {
-	if found, ok := errors.AsType[*shards.SplitError](err); ok {
+	if found, ok := errors.AsType[*storage.SplitError](err); ok {
 		return slices.Sorted(maps.Keys(found.Splits))
 	}
 	if f.Split != "" || fault.KindOf(err) != fault.BadOption {

@@ -19,7 +19,7 @@ import (
 	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/cli"
 	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/input"
 	"github.com/shardfeed/shardfeed/internal/base/printable"
-	"github.com/shardfeed/shardfeed/shards"
+	"github.com/shardfeed/shardfeed/internal/storage"
 )
 
 // Layout of a contact sheet (a grid of thumbnails). Sizes are in pixels.
@@ -33,15 +33,15 @@ const (
 
 // contactSheet returns a PNG with a grid of labeled thumbnails, sampled evenly from table. Images that cannot be
 // decoded appear as red cells.
-func contactSheet(ctx context.Context, table *shards.Table) ([]byte, error) {
+func contactSheet(ctx context.Context, table *storage.Table) ([]byte, error) {
 	columns := table.Columns()
 	imageColumn := slices.IndexFunc(columns, hasImages)
 	if imageColumn < 0 {
 		return nil, errors.New("--png requires a column that contains image files, or uint8 arrays of shape H×W, H×W×3 or 3×H×W")
 	}
-	labelColumn := slices.IndexFunc(columns, func(c shards.Column) bool { return len(c.Classes) > 0 })
+	labelColumn := slices.IndexFunc(columns, func(c storage.Column) bool { return len(c.Classes) > 0 })
 	if labelColumn < 0 {
-		labelColumn = slices.IndexFunc(columns, func(c shards.Column) bool { return c.Name == "label" })
+		labelColumn = slices.IndexFunc(columns, func(c storage.Column) bool { return c.Name == "label" })
 	}
 	n := min(table.Len(), sheetImages)
 	sheet := image.NewRGBA(image.Rect(0, 0, min(max(n, 1), sheetColumns)*cellSize, (n+sheetColumns-1)/sheetColumns*(cellSize+labelHeight)))
@@ -103,13 +103,13 @@ func inferPixelLayout(f batch.Field) (pixelLayout, bool) {
 }
 
 // hasImages reports whether c contains encoded images or pixel arrays.
-func hasImages(c shards.Column) bool {
+func hasImages(c storage.Column) bool {
 	_, isPixels := inferPixelLayout(c.Field)
 	return c.Kind == "image" || c.Kind == "number" && isPixels
 }
 
 // imageFromRow converts a single row of column c, which holds an encoded image or a pixel array, to an image.Image.
-func imageFromRow(row batch.Column, c shards.Column) (image.Image, error) {
+func imageFromRow(row batch.Column, c storage.Column) (image.Image, error) {
 	pixels := row.Data
 	layout, _ := inferPixelLayout(c.Field)
 	if c.Kind == "image" {

@@ -9,8 +9,8 @@ import (
 	"testing"
 
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/storage"
 	_ "github.com/shardfeed/shardfeed/internal/testsupport/testenv"
-	"github.com/shardfeed/shardfeed/shards"
 )
 
 // The contact sheet draws a 2×2 image and its label, whether the image is stored as HWC, CHW, grayscale or a PNG
@@ -18,7 +18,7 @@ import (
 func TestContactSheetDrawsEveryImageLayout(t *testing.T) {
 	red, green, blue, gray := color.RGBA{250, 0, 0, 255}, color.RGBA{0, 240, 0, 255}, color.RGBA{0, 0, 230, 255}, color.RGBA{100, 100, 100, 255}
 	var file bytes.Buffer
-	picture, err := imageFromRow(batch.Values("", []uint8{250, 0, 0, 0, 240, 0, 0, 0, 230, 100, 100, 100}, 2, 2, 3), shards.Column{Field: batch.Field{Type: batch.Uint8, Shape: []int{2, 2, 3}}})
+	picture, err := imageFromRow(batch.Values("", []uint8{250, 0, 0, 0, 240, 0, 0, 0, 230, 100, 100, 100}, 2, 2, 3), storage.Column{Field: batch.Field{Type: batch.Uint8, Shape: []int{2, 2, 3}}})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -39,7 +39,7 @@ func TestContactSheetDrawsEveryImageLayout(t *testing.T) {
 		if c.images.Ragged() {
 			kinds["x"] = "image"
 		}
-		w, err := shards.Create(dir, shards.WriterConfig{Kinds: kinds, Classes: map[string][]string{"y": {"cat", "dog"}}})
+		w, err := storage.Create(dir, storage.WriterConfig{Kinds: kinds, Classes: map[string][]string{"y": {"cat", "dog"}}})
 		if err != nil {
 			t.Fatal(err)
 		}

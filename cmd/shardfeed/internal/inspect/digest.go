@@ -13,13 +13,13 @@ import (
 	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/cli"
 	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/input"
 	"github.com/shardfeed/shardfeed/internal/rows/imagekind"
-	"github.com/shardfeed/shardfeed/shards"
+	"github.com/shardfeed/shardfeed/internal/storage"
 	"github.com/shardfeed/shardfeed/shards/images"
 )
 
 // computeDigests reads all rows of table and stores each column's SHA-256 digest in columns. path is used in error
 // messages.
-func computeDigests(ctx context.Context, table *shards.Table, path string, columns []columnInfo) error {
+func computeDigests(ctx context.Context, table *storage.Table, path string, columns []columnInfo) error {
 	var hashes []hash.Hash
 	for range table.Columns() {
 		hashes = append(hashes, sha256.New())

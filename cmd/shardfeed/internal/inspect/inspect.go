@@ -14,7 +14,7 @@ import (
 	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/cli"
 	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/input"
 	"github.com/shardfeed/shardfeed/internal/base/printable"
-	"github.com/shardfeed/shardfeed/shards"
+	"github.com/shardfeed/shardfeed/internal/storage"
 )
 
 // Commands returns the inspect and verify commands.
@@ -81,7 +81,7 @@ type columnInfo struct {
 
 func (o *inspectOptions) run(ctx context.Context, path string) error {
 	var unread []string
-	table, err := o.input.Open(ctx, path, shards.Options{Columns: o.columns, Nulls: true, Unread: func(file string) { unread = append(unread, file) }})
+	table, err := o.input.Open(ctx, path, storage.Options{Columns: o.columns, Nulls: true, Unread: func(file string) { unread = append(unread, file) }})
 	needsRows := o.digest || o.pngPath != "" || o.columns != nil
 	if splits := o.input.Splits(path, err); splits != nil && !needsRows {
 		return o.printSplits(splits)
@@ -135,7 +135,7 @@ func (o *inspectOptions) printSplits(names []string) error {
 
 // describeColumn returns the logical type and shape of c for display. For example, a string is shown as a scalar
 // rather than as an array of bytes.
-func describeColumn(c shards.Column) columnInfo {
+func describeColumn(c storage.Column) columnInfo {
 	d := columnInfo{Name: c.Name, Type: c.Kind, Shape: c.Shape, Classes: c.Classes}
 	switch c.Kind {
 	case "number":

@@ -22,14 +22,14 @@ import (
 	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/input"
 	"github.com/shardfeed/shardfeed/internal/base/printable"
 	"github.com/shardfeed/shardfeed/internal/encoding/float16"
-	"github.com/shardfeed/shardfeed/shards"
+	"github.com/shardfeed/shardfeed/internal/storage"
 )
 
 // previewRows is the number of rows that the inspect command shows.
 const previewRows = 3
 
 // printPreview prints one line for each column of table, showing its name, type and first few values.
-func (o *inspectOptions) printPreview(ctx context.Context, table *shards.Table, info datasetInfo) error {
+func (o *inspectOptions) printPreview(ctx context.Context, table *storage.Table, info datasetInfo) error {
 	rows := min(previewRows, info.Rows)
 	b, err := input.ReadRows(ctx, table, 0, rows)
 	if err != nil {

@@ -15,7 +15,7 @@ import (
 	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/input"
 	"github.com/shardfeed/shardfeed/internal/base/printable"
 	"github.com/shardfeed/shardfeed/internal/remote/redact"
-	"github.com/shardfeed/shardfeed/shards"
+	"github.com/shardfeed/shardfeed/internal/storage"
 )
 
 func newVerifyCommand() *cobra.Command {
@@ -55,12 +55,12 @@ The exit status is 1 if any file is bad.`,
 
 // verify checks the datasets at paths and prints each corrupt or unreadable file. It returns an error if it finds
 // any.
-func verify(cmd *cobra.Command, paths []string, opts shards.Options, asJSON bool) error {
+func verify(cmd *cobra.Command, paths []string, opts storage.Options, asJSON bool) error {
 	show, list := printProblem, os.Stdout
 	if asJSON {
 		show, list = encodeProblem, os.Stderr
 	}
-	var all shards.Verified
+	var all storage.Verified
 	var printErr error
 	var mu sync.Mutex
 	var bar cli.ProgressBar
@@ -74,7 +74,7 @@ func verify(cmd *cobra.Command, paths []string, opts shards.Options, asJSON bool
 		bar.Show(cli.Count(images, "image"))
 		return err
 	}
-	report := func(p shards.Problem) {
+	report := func(p storage.Problem) {
 		bar.Clear()
 		all.Bad++
 		p.Err = errors.New(cli.TranslateMessage(cmd, p.Err.Error()))
@@ -91,9 +91,9 @@ func verify(cmd *cobra.Command, paths []string, opts shards.Options, asJSON bool
 		cli.Warn(cmd, message)
 	}
 	for _, path := range paths {
-		v, err := shards.VerifyWith(path, opts, decode, report)
+		v, err := storage.VerifyWith(path, opts, decode, report)
 		if err != nil { // for example, there are no shards
-			report(shards.Problem{File: redact.Path(path), Batch: -1, Err: err})
+			report(storage.Problem{File: redact.Path(path), Batch: -1, Err: err})
 		}
 		all.Files += v.Files
 		all.Rows += v.Rows
@@ -117,12 +117,12 @@ func verify(cmd *cobra.Command, paths []string, opts shards.Options, asJSON bool
 	return err
 }
 
-func printProblem(p shards.Problem) error {
+func printProblem(p storage.Problem) error {
 	_, err := fmt.Println(printable.Text(p.String()))
 	return err
 }
 
-func encodeProblem(p shards.Problem) error {
+func encodeProblem(p storage.Problem) error {
 	line := struct {
 		File   string `json:"file"`
 		Batch  *int   `json:"batch"` // null if it is unknown

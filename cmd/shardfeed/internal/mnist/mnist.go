@@ -15,8 +15,8 @@ import (
 
 	"github.com/shardfeed/shardfeed/internal/files/disk"
 	"github.com/shardfeed/shardfeed/internal/files/owned"
+	"github.com/shardfeed/shardfeed/internal/storage"
 	"github.com/shardfeed/shardfeed/sampler"
-	"github.com/shardfeed/shardfeed/shards"
 )
 
 // format identifies the layout of the shards that Prepare writes. It is hashed into the cache directory's name, so it
@@ -89,7 +89,7 @@ func (s split) prepare(ctx context.Context, dir string, progress func(string)) e
 
 // verifyShards checks that the shards in dir have valid checksums and the expected number of rows.
 func (s split) verifyShards(dir string) error {
-	set, err := shards.Open(dir, shards.Options{Columns: []string{"image", "label"}, Checksums: true})
+	set, err := storage.Open(dir, storage.Options{Columns: []string{"image", "label"}, Checksums: true})
 	if err != nil {
 		return err
 	}
@@ -129,12 +129,12 @@ func writeShards(ctx context.Context, imageFile, dir string) error {
 		return err
 	}
 	defer os.RemoveAll(cache)
-	table, err := shards.Open(imageFile, shards.Options{Cache: cache, Context: ctx})
+	table, err := storage.Open(imageFile, storage.Options{Cache: cache, Context: ctx})
 	if err != nil {
 		return err
 	}
 	defer table.Close()
-	w, err := shards.Create(dir, shards.WriterConfig{})
+	w, err := storage.Create(dir, storage.WriterConfig{})
 	if err != nil {
 		return err
 	}

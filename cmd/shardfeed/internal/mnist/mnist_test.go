@@ -11,8 +11,8 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/storage"
 	"github.com/shardfeed/shardfeed/internal/testsupport/needs"
-	"github.com/shardfeed/shardfeed/shards"
 )
 
 func ignoreProgress(string) {}
@@ -38,7 +38,7 @@ func TestPrepareWritesAndReusesShards(t *testing.T) {
 		t.Errorf("got progress messages %q, want one for each split", said)
 	}
 	for name, labels := range map[string][]byte{"train": {5, 0, 4, 1, 9}, "test": {7, 2, 1, 0, 4}} {
-		set, err := shards.Open(filepath.Join(dir, name), shards.Options{})
+		set, err := storage.Open(filepath.Join(dir, name), storage.Options{})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -111,7 +111,7 @@ func TestPrepareRebuildsDamagedCache(t *testing.T) {
 
 // writeOneRowShard writes a valid shard with a single row.
 func writeOneRowShard(dir string) error {
-	w, err := shards.Create(dir, shards.WriterConfig{})
+	w, err := storage.Create(dir, storage.WriterConfig{})
 	if err != nil {
 		return err
 	}

@@ -7,7 +7,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/feed"
-	"github.com/shardfeed/shardfeed/pipeline"
+	"github.com/shardfeed/shardfeed/internal/engine"
 	"github.com/shardfeed/shardfeed/sampler"
 )
 
@@ -20,7 +20,7 @@ func newConsumedCommand() *cobra.Command {
 		Args:   cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			var answer struct {
-				Sources []pipeline.Consumption
+				Sources []engine.Consumption
 				Error   string
 			}
 			var cursor sampler.Cursor
@@ -28,7 +28,7 @@ func newConsumedCommand() *cobra.Command {
 			if err != nil {
 				err = fmt.Errorf("sampler: the saved state is corrupt: %w", err)
 			} else {
-				answer.Sources, err = pipeline.Consumed(cursor)
+				answer.Sources, err = engine.Consumed(cursor)
 			}
 			if err != nil {
 				answer.Error = feed.StateErrorMessage(err)

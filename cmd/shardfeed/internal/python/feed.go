@@ -9,7 +9,7 @@ import (
 
 	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/cli"
 	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/feed"
-	"github.com/shardfeed/shardfeed/shards"
+	"github.com/shardfeed/shardfeed/internal/storage"
 )
 
 // newFeedCommand returns the hidden command that serves data to Python. It runs feed.Serve, unless a flag selects
@@ -33,7 +33,7 @@ func newFeedCommand() *cobra.Command {
 				return feed.ServeImages(socket, imagesParent)
 			}
 			defer runtime.KeepAlive(newBallast())
-			show := func(opts *shards.Options) func() { return cli.ShowProgress(cmd, opts) }
+			show := func(opts *storage.Options) func() { return cli.ShowProgress(cmd, opts) }
 			if tablesParent != 0 {
 				return feed.ServeTables(socket, tablesParent, show)
 			}

@@ -11,9 +11,9 @@ import (
 	"testing"
 
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/storage"
 	"github.com/shardfeed/shardfeed/internal/testsupport/long"
 	_ "github.com/shardfeed/shardfeed/internal/testsupport/testenv"
-	"github.com/shardfeed/shardfeed/shards"
 )
 
 // The write command converts blocks of rows from stdin to shards. The second block changes column x to variable
@@ -53,7 +53,7 @@ func TestWriteConvertsBlocksToShards(t *testing.T) {
 	if err := write(input + "{\"rows\":0}\n"); err != nil {
 		t.Fatal(err)
 	}
-	table, err := shards.Open(dir, shards.Options{})
+	table, err := storage.Open(dir, storage.Options{})
 	if err != nil {
 		t.Fatal(err)
 	}

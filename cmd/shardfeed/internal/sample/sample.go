@@ -18,9 +18,9 @@ import (
 	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/cli"
 	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/input"
 	"github.com/shardfeed/shardfeed/internal/base/fault"
-	"github.com/shardfeed/shardfeed/pipeline"
+	"github.com/shardfeed/shardfeed/internal/engine"
+	"github.com/shardfeed/shardfeed/internal/storage"
 	"github.com/shardfeed/shardfeed/sampler"
-	"github.com/shardfeed/shardfeed/shards"
 )
 
 // A Go program cannot recover from running out of memory, so input sizes are limited. These limits allow 64 GiB for
@@ -164,7 +164,7 @@ func (o *options) prepare() (err error) {
 	} else if o.sampler.Global == 0 && strings.HasPrefix(o.order, "streaming") {
 		o.sampler.Global = o.sampler.World
 	}
-	if o.order == pipeline.StreamingAuto && o.data != "" && o.lanes == 0 {
+	if o.order == engine.StreamingAuto && o.data != "" && o.lanes == 0 {
 		if o.sampler.Order, err = o.resolveAutoOrder(); err != nil {
 			return err
 		}
@@ -180,9 +180,9 @@ func (o *options) prepare() (err error) {
 // resolveAutoOrder opens a pipeline on the dataset and returns the sampling order that it selects for
 // "streaming:auto".
 func (o *options) resolveAutoOrder() (sampler.Order, error) {
-	cfg := pipeline.Config{Order: o.order, GlobalBatch: o.sampler.Global, World: o.sampler.World}
+	cfg := engine.Config{Order: o.order, GlobalBatch: o.sampler.Global, World: o.sampler.World}
 	cfg.Nulls = true
-	p, err := pipeline.Open(o.cmd.Context(), o.data, cfg)
+	p, err := engine.Open(o.cmd.Context(), o.data, cfg)
 	if err != nil {
 		return nil, err
 	}
@@ -203,7 +203,7 @@ func (o *options) countRows() error {
 		o.units = o.rows
 		return nil
 	}
-	set, err := input.New(o.cmd).Open(o.cmd.Context(), o.data, shards.Options{Nulls: true})
+	set, err := input.New(o.cmd).Open(o.cmd.Context(), o.data, storage.Options{Nulls: true})
 	if err != nil {
 		return err
 	}

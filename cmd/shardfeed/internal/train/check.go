@@ -8,7 +8,7 @@ import (
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/cli"
 	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/input"
-	"github.com/shardfeed/shardfeed/shards"
+	"github.com/shardfeed/shardfeed/internal/storage"
 	"github.com/shardfeed/shardfeed/trainer/ranks/rendezvous"
 )
 
@@ -65,7 +65,7 @@ func (o *options) checkLabels(ctx context.Context, world rendezvous.World) error
 // only the portion assigned to rank is checked.
 func (o *options) checkSplitLabels(ctx context.Context, data dataSplit, rank, numRanks int) (err error) {
 	path := data.path
-	set, err := o.input.Open(ctx, path, shards.Options{Split: data.split, Columns: []string{"label"}, Warn: ignoreWarning})
+	set, err := o.input.Open(ctx, path, storage.Options{Split: data.split, Columns: []string{"label"}, Warn: ignoreWarning})
 	if err != nil {
 		return err
 	}

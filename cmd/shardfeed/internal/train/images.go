@@ -14,14 +14,14 @@ import (
 	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/cli"
 	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/input"
 	"github.com/shardfeed/shardfeed/internal/base/fault"
-	"github.com/shardfeed/shardfeed/pipeline"
+	"github.com/shardfeed/shardfeed/internal/engine"
 	"github.com/shardfeed/shardfeed/sampler"
 	"github.com/shardfeed/shardfeed/trainer"
 )
 
 // imagePipeline loads batches from a dataset with "image" and "label" columns.
 type imagePipeline struct {
-	*pipeline.Pipeline
+	*engine.Pipeline
 	imageSet
 	selectedRows []int // maps sample indices to dataset rows; nil if all rows are used
 	labelMap     []int // maps this dataset's class indices to the training set's; nil if no mapping is needed
@@ -37,7 +37,7 @@ const testBatchSize = 250
 
 // openData opens the training and test pipelines for the given rank and world size.
 func (o *options) openData(ctx context.Context, rank, world int, alloc batch.Allocator) (train, test *imagePipeline, err error) {
-	cfg := pipeline.Config{Rank: rank, World: world, LocalRanks: o.localRanks, Options: o.input.Options}
+	cfg := engine.Config{Rank: rank, World: world, LocalRanks: o.localRanks, Options: o.input.Options}
 	cfg.Columns, cfg.Alloc = []string{"image", "label"}, alloc
 	testCfg := cfg
 	testCfg.Order = "sequential"
@@ -81,7 +81,7 @@ func (o *options) openData(ctx context.Context, rank, world int, alloc batch.All
 	return train, test, nil
 }
 
-func (o *options) openImages(ctx context.Context, set imageSet, cfg pipeline.Config) (_ *imagePipeline, err error) {
+func (o *options) openImages(ctx context.Context, set imageSet, cfg engine.Config) (_ *imagePipeline, err error) {
 	i := &imagePipeline{imageSet: set, selectedRows: cfg.Select, upright: o.dataVersion > 1, skipBad: o.input.SkipBad, bad: map[int]bool{}}
 	defer cli.ShowProgress(o.cmd, &cfg.Options)()
 	cfg.Skipped = func(err error) {
@@ -103,12 +103,12 @@ func (o *options) openImages(ctx context.Context, set imageSet, cfg pipeline.Con
 		d.Column = "image"
 		d.Upright = false
 		d.Alloc = cfg.Alloc
-		cfg.Images = pipeline.Images{Encoded: true}
+		cfg.Images = engine.Images{Encoded: true}
 		cfg.Alloc = nil
 		cfg.Transform = d.Batches(runtime.GOMAXPROCS(0))
 	}
 	cfg.Split = set.split
-	i.Pipeline, err = pipeline.Open(ctx, set.path, cfg)
+	i.Pipeline, err = engine.Open(ctx, set.path, cfg)
 	return i, err
 }
 

@@ -16,11 +16,11 @@ import (
 	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/cli"
 	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/input"
 	"github.com/shardfeed/shardfeed/internal/base/fault"
+	"github.com/shardfeed/shardfeed/internal/engine"
 	"github.com/shardfeed/shardfeed/internal/files/disk"
 	"github.com/shardfeed/shardfeed/internal/files/splitname"
-	"github.com/shardfeed/shardfeed/pipeline"
+	"github.com/shardfeed/shardfeed/internal/storage"
 	"github.com/shardfeed/shardfeed/sampler"
-	"github.com/shardfeed/shardfeed/shards"
 	files "github.com/shardfeed/shardfeed/shards/images"
 )
 
@@ -82,7 +82,7 @@ func (o *options) findSplits(ctx context.Context) (train dataSplit, tests []data
 	if err == nil || chosen == "" && strings.Contains(err.Error(), "Options.Columns") {
 		return train, nil, nil
 	}
-	found, ok := errors.AsType[*shards.SplitError](err)
+	found, ok := errors.AsType[*storage.SplitError](err)
 	if fault.IsStorageFailure(err) || chosen == "" && (!ok || found.Splits["train"] == "") {
 		return train, nil, err
 	}
@@ -100,7 +100,7 @@ func (o *options) findSplits(ctx context.Context) (train dataSplit, tests []data
 func (o *options) tryOpenWithoutSplit(ctx context.Context) error {
 	unsplit := *o.input
 	unsplit.Split = ""
-	table, err := unsplit.Open(ctx, o.data, shards.Options{Nulls: true, Warn: ignoreWarning})
+	table, err := unsplit.Open(ctx, o.data, storage.Options{Nulls: true, Warn: ignoreWarning})
 	if err != nil {
 		return err
 	}
@@ -146,7 +146,7 @@ func (o *options) findSiblingTestSplits(ctx context.Context, split string) (test
 		if fault.IsStorageFailure(err) {
 			return nil, err
 		}
-		if found, ok := errors.AsType[*shards.SplitError](err); ok && found.Splits[name] != "" {
+		if found, ok := errors.AsType[*storage.SplitError](err); ok && found.Splits[name] != "" {
 			tests = append(tests, dataSplit{o.data, name})
 		}
 	}
@@ -212,7 +212,7 @@ func (o *options) findDatasets(ctx context.Context) (s datasetPair, err error) {
 // not in classes. It returns "" if there is no reason to skip it. Public datasets often withhold the labels of a
 // split.
 func (o *options) testSkipReason(ctx context.Context, data dataSplit, classes []string) string {
-	table, err := o.input.Open(ctx, data.path, shards.Options{Split: data.split, Nulls: true, Warn: ignoreWarning})
+	table, err := o.input.Open(ctx, data.path, storage.Options{Split: data.split, Nulls: true, Warn: ignoreWarning})
 	if err != nil {
 		_, statErr := os.Stat(data.path) // if this fails, inspectDataset reports err
 		isUnreadable := ctx.Err() == nil && statErr == nil
@@ -249,13 +249,13 @@ type imageSet struct {
 	rows     int
 	shape    []int // shape of one image in a batch
 	classes  []string
-	decoding pipeline.Images // decoding options; zero if the images are stored as pixel arrays
+	decoding engine.Images // decoding options; zero if the images are stored as pixel arrays
 }
 
 // inspectDataset opens data, validates its "image" and "label" columns, and returns its metadata.
 func (o *options) inspectDataset(ctx context.Context, data dataSplit) (s imageSet, err error) {
 	path := data.path
-	table, err := o.input.Open(ctx, path, shards.Options{Split: data.split, Columns: []string{"image", "label"}, Warn: ignoreWarning})
+	table, err := o.input.Open(ctx, path, storage.Options{Split: data.split, Columns: []string{"image", "label"}, Warn: ignoreWarning})
 	if err != nil && strings.Contains(err.Error(), "has no column") {
 		return s, fmt.Errorf(`%w; train requires columns named "image" and "label": `+
 			"save each split with these names, or use an image directory with one subdirectory per class", err)
@@ -287,13 +287,13 @@ func (o *options) inspectDataset(ctx context.Context, data dataSplit) (s imageSe
 			err = input.RowError(table, path, row, suggestSkipBad(err))
 		}
 	}
-	s.shape, s.decoding = []int{3, size.Y, size.X}, pipeline.Images{Height: size.Y, Width: size.X, Crop: crop, Planar: true}
+	s.shape, s.decoding = []int{3, size.Y, size.X}, engine.Images{Height: size.Y, Width: size.X, Crop: crop, Planar: true}
 	return s, err
 }
 
 // imageSizeAt returns the width and height of the encoded image in the given row. If upright is true, EXIF
 // orientation is taken into account.
-func imageSizeAt(ctx context.Context, table *shards.Table, row int, upright bool) (image.Point, error) {
+func imageSizeAt(ctx context.Context, table *storage.Table, row int, upright bool) (image.Point, error) {
 	b, err := input.ReadRows(ctx, table, row, 1)
 	if err != nil {
 		return image.Point{}, err

@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/train/testimages"
-	"github.com/shardfeed/shardfeed/shards"
+	"github.com/shardfeed/shardfeed/internal/storage"
 )
 
 func TestHeldOutSplitIsFoundByDirectoryName(t *testing.T) {
@@ -22,7 +22,7 @@ func TestHeldOutSplitIsFoundByDirectoryName(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		table, err := o.input.Open(t.Context(), sets.test.path, shards.Options{Split: sets.test.split, Warn: ignoreWarning})
+		table, err := o.input.Open(t.Context(), sets.test.path, storage.Options{Split: sets.test.split, Warn: ignoreWarning})
 		if err != nil {
 			t.Fatal(err)
 		}

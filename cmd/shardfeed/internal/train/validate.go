@@ -6,7 +6,7 @@ import (
 	"math"
 
 	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/train/compare"
-	"github.com/shardfeed/shardfeed/pipeline"
+	"github.com/shardfeed/shardfeed/internal/engine"
 	"github.com/shardfeed/shardfeed/sampler"
 )
 
@@ -46,7 +46,7 @@ func (o *options) validate() error {
 	check("bucket-mb", o.bucket, o.bucket > 0 && !math.IsInf(o.bucket, 0), "a finite, positive number")
 	check("timeout", o.timeout, o.timeout >= 0, "a non-negative duration such as 30s")
 	_, err := sampler.ForBatch(o.order, nil, 1, o.lanes)
-	if err != nil && (o.order != pipeline.StreamingAuto || o.lanes != 0) {
+	if err != nil && (o.order != engine.StreamingAuto || o.lanes != 0) {
 		errs = append(errs, fmt.Errorf("invalid --order %q: %w", o.order, err))
 	}
 	if _, err := sampler.ParseTail(o.tail); err != nil {

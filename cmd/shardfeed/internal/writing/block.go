@@ -12,9 +12,9 @@ import (
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/encoding/stabletext"
+	"github.com/shardfeed/shardfeed/internal/storage/typed"
 	"github.com/shardfeed/shardfeed/internal/value"
 	"github.com/shardfeed/shardfeed/internal/value/coltype"
-	"github.com/shardfeed/shardfeed/shards/typed"
 )
 
 // header is the JSON line that starts each message from Python. If the message contains rows, the binary data of each

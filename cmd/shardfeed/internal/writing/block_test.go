@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	"github.com/shardfeed/shardfeed/batch"
-	"github.com/shardfeed/shardfeed/shards/typed"
+	"github.com/shardfeed/shardfeed/internal/storage/typed"
 )
 
 // newLetterSource returns a Source whose column "letter" contains "a", "b" and "c". Its Release function increments

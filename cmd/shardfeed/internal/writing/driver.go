@@ -8,7 +8,7 @@ import (
 	"io"
 
 	"github.com/shardfeed/shardfeed/internal/files/job"
-	"github.com/shardfeed/shardfeed/shards/output"
+	"github.com/shardfeed/shardfeed/internal/storage/output"
 )
 
 // jobSummary reports the settings and progress of a write job to the Python process that coordinates it.

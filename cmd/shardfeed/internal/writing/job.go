@@ -13,10 +13,10 @@ import (
 
 	"github.com/shardfeed/shardfeed/internal/files/atomicdir"
 	"github.com/shardfeed/shardfeed/internal/files/job"
+	"github.com/shardfeed/shardfeed/internal/storage/output"
+	"github.com/shardfeed/shardfeed/internal/storage/typed"
+	"github.com/shardfeed/shardfeed/internal/storage/upload"
 	"github.com/shardfeed/shardfeed/internal/value/coltype"
-	"github.com/shardfeed/shardfeed/shards/output"
-	"github.com/shardfeed/shardfeed/shards/typed"
-	"github.com/shardfeed/shardfeed/shards/upload"
 )
 
 // Job holds the settings for writing one part of a dataset. A part is one process's share of the rows.

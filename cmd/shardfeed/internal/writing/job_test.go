@@ -23,12 +23,12 @@ import (
 	"github.com/shardfeed/shardfeed/internal/files/atomicdir"
 	"github.com/shardfeed/shardfeed/internal/files/disk"
 	"github.com/shardfeed/shardfeed/internal/files/job"
+	"github.com/shardfeed/shardfeed/internal/storage"
+	"github.com/shardfeed/shardfeed/internal/storage/output"
+	"github.com/shardfeed/shardfeed/internal/storage/upload"
 	"github.com/shardfeed/shardfeed/internal/testsupport/long"
 	_ "github.com/shardfeed/shardfeed/internal/testsupport/testenv"
 	"github.com/shardfeed/shardfeed/internal/testsupport/testserver"
-	"github.com/shardfeed/shardfeed/shards"
-	"github.com/shardfeed/shardfeed/shards/output"
-	"github.com/shardfeed/shardfeed/shards/upload"
 )
 
 const inputRows = 90
@@ -223,7 +223,7 @@ func forEachDestination(t *testing.T, test func(t *testing.T, newPlace func(*tes
 // contents of the shard files, sorted by file name.
 func (p destination) verifyAndReadShards(t *testing.T) (contents []string) {
 	t.Helper()
-	table, err := shards.Open(p.out, shards.Options{Checksums: true})
+	table, err := storage.Open(p.out, storage.Options{Checksums: true})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -572,7 +572,7 @@ func TestDriverCanBeginDiscardAndFinishJob(t *testing.T) {
 			t.Errorf("got %v for a finished output", err)
 		}
 
-		table, err := shards.Open(p.out, shards.Options{})
+		table, err := storage.Open(p.out, storage.Options{})
 		if err != nil {
 			t.Fatal(err)
 		}

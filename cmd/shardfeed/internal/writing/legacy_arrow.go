@@ -13,7 +13,7 @@ import (
 	"strings"
 	"syscall"
 
-	"github.com/shardfeed/shardfeed/shards"
+	"github.com/shardfeed/shardfeed/internal/storage"
 )
 
 // Arrow input consists of one or more messages in the Arrow IPC stream format, each of which becomes a table. If the
@@ -101,7 +101,7 @@ func (j Job) copyArrow(ctx context.Context, name string, size int64, a arrowRows
 			err = inputErrorf("%s", strings.ReplaceAll(err.Error(), name, "the table"))
 		}
 	}()
-	table, err := shards.Open(name, shards.Options{Context: ctx, Nulls: true, Cache: filepath.Join(filepath.Dir(name), "cache"), CacheSize: math.MaxInt64 / 2})
+	table, err := storage.Open(name, storage.Options{Context: ctx, Nulls: true, Cache: filepath.Join(filepath.Dir(name), "cache"), CacheSize: math.MaxInt64 / 2})
 	if err != nil {
 		return err
 	}
@@ -109,7 +109,7 @@ func (j Job) copyArrow(ctx context.Context, name string, size int64, a arrowRows
 	if table.Len() != a.Rows {
 		return fmt.Errorf("the input is incomplete: received %d of %d rows", table.Len(), a.Rows)
 	}
-	w, err := shards.Create(dir, shards.WriterConfig{RowsPerShard: j.shardRows()})
+	w, err := storage.Create(dir, storage.WriterConfig{RowsPerShard: j.shardRows()})
 	if err != nil {
 		return err
 	}

@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/storage"
 	"github.com/shardfeed/shardfeed/internal/value"
-	"github.com/shardfeed/shardfeed/shards"
 )
 
 // columnData holds a column's values and their original type, before conversion to a wider schema.
@@ -71,7 +71,7 @@ func (b rowBatch) toRowSet() rowSet {
 
 // write converts the rows to the schema given by columns, and writes them to w. The schema must be the rows' original
 // schema, or one widened from it by mergeSchemas.
-func (r rowSet) write(w *shards.Writer, columns []column) (err error) {
+func (r rowSet) write(w *storage.Writer, columns []column) (err error) {
 	data, null := make([]batch.Column, len(columns)), make([][]bool, len(columns))
 	for i, want := range columns {
 		own, has := r.columns[want.Name]
@@ -166,8 +166,8 @@ func (s columnData) convertTo(want batch.Field) (c batch.Column, err error) {
 }
 
 // copyTable copies the table in dir to w, converting its rows to the wider schema given by columns.
-func copyTable(ctx context.Context, w *shards.Writer, dir string, columns []column) error {
-	flat, err := shards.Open(dir, shards.Options{Nulls: true})
+func copyTable(ctx context.Context, w *storage.Writer, dir string, columns []column) error {
+	flat, err := storage.Open(dir, storage.Options{Nulls: true})
 	if err != nil {
 		return err
 	}
@@ -176,9 +176,9 @@ func copyTable(ctx context.Context, w *shards.Writer, dir string, columns []colu
 	if err != nil {
 		return err
 	}
-	var whole *shards.Table
+	var whole *storage.Table
 	if slices.ContainsFunc(columns, func(c column) bool { return c.Kind == jsonKind || c.Kind == exactKind }) {
-		if whole, err = shards.Open(dir, shards.Options{Nulls: true, Whole: true}); err != nil {
+		if whole, err = storage.Open(dir, storage.Options{Nulls: true, Whole: true}); err != nil {
 			return err
 		}
 		defer whole.Close()
@@ -195,7 +195,7 @@ func copyTable(ctx context.Context, w *shards.Writer, dir string, columns []colu
 // copyRows copies the rows selected by step to w, converting them to the schema given by columns. flat and whole are
 // the same table, opened with and without flattening of nested values. whole may be nil if no column is stored as
 // JSON. units gives the unit of each time column.
-func copyRows(ctx context.Context, w *shards.Writer, flat, whole *shards.Table, units map[string]time.Duration, step batch.Step, columns []column) error {
+func copyRows(ctx context.Context, w *storage.Writer, flat, whole *storage.Table, units map[string]time.Duration, step batch.Step, columns []column) error {
 	b, err := flat.Read(ctx, step)
 	if err != nil {
 		return err

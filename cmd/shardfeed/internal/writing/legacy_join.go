@@ -4,8 +4,8 @@ import (
 	"context"
 	"slices"
 
-	"github.com/shardfeed/shardfeed/shards"
-	"github.com/shardfeed/shardfeed/shards/output"
+	"github.com/shardfeed/shardfeed/internal/storage"
+	"github.com/shardfeed/shardfeed/internal/storage/output"
 )
 
 // unifyLegacySchemas computes a common schema for the tables written by all parts of a job, and rewrites each table
@@ -42,7 +42,7 @@ func unifyLegacySchemas(ctx context.Context, a output.Attempt, parts []output.Pa
 
 // convertTable copies the table in srcDir to a new table in dstDir, converting it to the schema given by columns.
 func convertTable(ctx context.Context, srcDir, dstDir string, columns []column) error {
-	table, err := shards.Open(srcDir, shards.Options{Nulls: true})
+	table, err := storage.Open(srcDir, storage.Options{Nulls: true})
 	if err != nil {
 		return err
 	}

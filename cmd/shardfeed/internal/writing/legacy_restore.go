@@ -5,7 +5,7 @@ import (
 	"os"
 	"path/filepath"
 
-	"github.com/shardfeed/shardfeed/shards/output"
+	"github.com/shardfeed/shardfeed/internal/storage/output"
 )
 
 // restoreLegacy restores the progress of a legacy-format write to a local directory, from its committed shards and

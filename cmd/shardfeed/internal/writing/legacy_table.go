@@ -13,7 +13,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/shardfeed/shardfeed/internal/files/atomicdir"
-	"github.com/shardfeed/shardfeed/shards"
+	"github.com/shardfeed/shardfeed/internal/storage"
 )
 
 // add adds the counts in delta to t, and merges their legacy schemas. It returns an error if the schemas are
@@ -28,7 +28,7 @@ func (t *totals) add(delta totals) (err error) {
 type legacyTable struct {
 	totals
 	dir    string
-	writer *shards.Writer // nil before the first row
+	writer *storage.Writer // nil before the first row
 	log    recoveryLog
 }
 
@@ -42,8 +42,8 @@ func (j Job) shardRows() int {
 }
 
 // newLegacyWriter creates a legacy-format table with the given columns in dir, and returns its writer.
-func (j Job) newLegacyWriter(dir string, columns []column) (*shards.Writer, error) {
-	cfg := shards.WriterConfig{
+func (j Job) newLegacyWriter(dir string, columns []column) (*storage.Writer, error) {
+	cfg := storage.WriterConfig{
 		RowsPerShard: j.shardRows(),
 		Kinds:        map[string]string{},
 		Classes:      j.classNamesByColumn(columns),
@@ -56,7 +56,7 @@ func (j Job) newLegacyWriter(dir string, columns []column) (*shards.Writer, erro
 			cfg.Kinds[c.Name] = c.Kind
 		}
 	}
-	return shards.Create(dir, cfg)
+	return storage.Create(dir, cfg)
 }
 
 // receiveBatches reads legacy-format batches from Python and writes them, until an empty batch marks the end. Full

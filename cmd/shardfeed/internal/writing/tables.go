@@ -12,9 +12,9 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/shardfeed/shardfeed/internal/encoding/stablejson"
+	"github.com/shardfeed/shardfeed/internal/storage/output"
+	"github.com/shardfeed/shardfeed/internal/storage/typed"
 	"github.com/shardfeed/shardfeed/internal/value/coltype"
-	"github.com/shardfeed/shardfeed/shards/output"
-	"github.com/shardfeed/shardfeed/shards/typed"
 )
 
 // listsAreTensors tells coltype.Fields to store equal-length lists as tensors, so that they can be read without

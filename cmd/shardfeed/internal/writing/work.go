@@ -7,7 +7,7 @@ import (
 	"path/filepath"
 
 	"github.com/shardfeed/shardfeed/internal/encoding/stablejson"
-	"github.com/shardfeed/shardfeed/shards/output"
+	"github.com/shardfeed/shardfeed/internal/storage/output"
 )
 
 // Names of the entries in a table's working directory, which package output calls a segment.

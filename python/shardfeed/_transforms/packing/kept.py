@@ -2,7 +2,7 @@
 
 Such a column, for example pixel_values, accompanies a document through sequence packing. Each row's value is an array,
 and its "items" are the entries along the first axis. For example, two rows with shapes [2, 3, 8, 8] and [1, 3, 8, 8]
-make a column of 3 items of shape [3, 8, 8], with offsets [0, 2, 3]. The Go side is pipeline/internal/keep.
+make a column of 3 items of shape [3, 8, 8], with offsets [0, 2, 3]. The Go side is internal/engine/keep.
 """
 
 from __future__ import annotations

@@ -13,8 +13,8 @@ import (
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/feed/rows"
+	"github.com/shardfeed/shardfeed/internal/engine"
 	"github.com/shardfeed/shardfeed/internal/remote/redact"
-	"github.com/shardfeed/shardfeed/pipeline"
 )
 
 // Exception is a Python exception raised by a transform.
@@ -32,11 +32,11 @@ type Transform struct {
 	Queue   *Queue
 	Index   int // index into the Loader's transforms
 	Name    string
-	Packing pipeline.Packing // zero if the stream is not packed
-	Origins bool             // see Job.Origins
+	Packing engine.Packing // zero if the stream is not packed
+	Origins bool           // see Job.Origins
 	Keep    rows.Keep
 	// Config configures how rows are read. Warnings from the workers are also passed to Config.Warn.
-	Config pipeline.Config
+	Config engine.Config
 
 	shouldDeferJPEGs  atomic.Bool // the most recent value of Result.Defer
 	hasWarnedStateful atomic.Bool // whether the warning about a stateful transform has been issued
@@ -56,7 +56,7 @@ func WithTrial(ctx context.Context) context.Context { return context.WithValue(c
 func isTrial(ctx context.Context) bool { return ctx.Value(trialKey{}) != nil }
 
 // Run implements pipeline.Streaming.Transform. It blocks until a worker has transformed the rows.
-func (t *Transform) Run(ctx context.Context, in pipeline.Rows) ([]batch.Column, error) {
+func (t *Transform) Run(ctx context.Context, in engine.Rows) ([]batch.Column, error) {
 	if in.Len() == 0 {
 		return nil, nil
 	}
@@ -128,7 +128,7 @@ func (t *Transform) restoreFloatTypes(columns []batch.Column, tokenColumns []str
 
 // encodeJob serializes a job for the given rows. head contains the Job header and the per-row seeds, and payload
 // contains the rows.
-func (t *Transform) encodeJob(ctx context.Context, in pipeline.Rows) (head, payload []byte, err error) {
+func (t *Transform) encodeJob(ctx context.Context, in engine.Rows) (head, payload []byte, err error) {
 	reader, err := t.rowReader(ctx, in)
 	if err != nil {
 		return nil, nil, err
@@ -164,7 +164,7 @@ func (t *Transform) encodeJob(ctx context.Context, in pipeline.Rows) (head, payl
 
 // rowReader returns the rows.Reader that encodes the stream's rows, creating it on first use. The reader owns no
 // files, so it does not need to be closed.
-func (t *Transform) rowReader(ctx context.Context, in pipeline.Rows) (_ *rows.Reader, err error) {
+func (t *Transform) rowReader(ctx context.Context, in engine.Rows) (_ *rows.Reader, err error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.reader == nil {
@@ -178,7 +178,7 @@ func (t *Transform) rowReader(ctx context.Context, in pipeline.Rows) (_ *rows.Re
 
 // skipBadRow skips a row for which the transform raised an exception. If the row cannot be skipped, for example
 // because the Options.SkipBad limit has been reached, it returns an *Exception.
-func (t *Transform) skipBadRow(in pipeline.Rows, bad Bad) error {
+func (t *Transform) skipBadRow(in engine.Rows, bad Bad) error {
 	where := t.describeLocation(in, bad.Row)
 	if !bad.Fatal && bad.Row >= 0 {
 		if in.Skip(bad.Row, &Exception{Location: where, Message: bad.Why}) == nil {
@@ -191,7 +191,7 @@ func (t *Transform) skipBadRow(in pipeline.Rows, bad Bad) error {
 
 // describeLocation returns text for error messages, such as "the transform f on row 3 of a.jsonl". It describes input
 // row i, or the whole batch if i is negative.
-func (t *Transform) describeLocation(in pipeline.Rows, i int) string {
+func (t *Transform) describeLocation(in engine.Rows, i int) string {
 	file, row := in.Origin(max(i, 0))
 	location := fmt.Sprintf("row %d of %s", row, redact.Text(file))
 	if i < 0 && in.Len() > 1 {

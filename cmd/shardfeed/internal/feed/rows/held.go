@@ -7,10 +7,10 @@ import (
 	"sync/atomic"
 
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/storage"
+	"github.com/shardfeed/shardfeed/internal/storage/typed"
 	"github.com/shardfeed/shardfeed/internal/value"
 	"github.com/shardfeed/shardfeed/internal/value/coltype"
-	"github.com/shardfeed/shardfeed/shards"
-	"github.com/shardfeed/shardfeed/shards/typed"
 )
 
 // Held is a reference-counted group of source rows that stays in memory while Python transforms it for
@@ -42,12 +42,12 @@ func (f *heldFiles) add(file []byte) (begin, end int) {
 
 // KeyColumns returns one column description per key of a row's dict. A struct that is reassembled from flattened
 // columns has the kind "value".
-func (r *Reader) KeyColumns() []shards.Column {
-	columns := make([]shards.Column, len(r.keys))
+func (r *Reader) KeyColumns() []storage.Column {
+	columns := make([]storage.Column, len(r.keys))
 	for i, k := range r.keys {
 		columns[i] = r.Columns()[k.columns[0]]
 		if k.paths != nil {
-			columns[i] = shards.Column{Field: batch.Field{Name: k.name}, Kind: "value"}
+			columns[i] = storage.Column{Field: batch.Field{Name: k.name}, Kind: "value"}
 		}
 	}
 	return columns

@@ -5,8 +5,8 @@ import (
 	"slices"
 
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/storage"
 	"github.com/shardfeed/shardfeed/internal/value"
-	"github.com/shardfeed/shardfeed/shards"
 )
 
 // rowKey maps a key of a row's Python dict to the columns that store its value: either a single column, or one column
@@ -19,7 +19,7 @@ type rowKey struct {
 
 // groupColumnsByKey returns the keys of a row's dict, grouping the columns of each flattened struct under one key.
 // paths maps column names to field paths, as returned by shards.Table.Paths.
-func groupColumnsByKey(columns []shards.Column, paths map[string][]string) (keys []rowKey) {
+func groupColumnsByKey(columns []storage.Column, paths map[string][]string) (keys []rowKey) {
 	taken, structs := map[string]bool{}, map[string]int{}
 	for _, c := range columns {
 		taken[c.Name] = true

@@ -7,8 +7,8 @@ import (
 	"image"
 
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/engine"
 	"github.com/shardfeed/shardfeed/internal/rows/imagekind"
-	"github.com/shardfeed/shardfeed/pipeline"
 	"github.com/shardfeed/shardfeed/shards/images"
 )
 
@@ -16,7 +16,7 @@ import (
 // immediately. It is prepended to the file as a line of JSON. Python treats both as opaque, and sends them back when
 // it needs the pixels.
 type decodeSpec struct {
-	Images        pipeline.Images
+	Images        engine.Images
 	Seed          uint64
 	Epoch, Sample int
 	Frame, Size   image.Point

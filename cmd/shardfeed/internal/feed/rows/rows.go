@@ -61,10 +61,10 @@ import (
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/base/fault"
+	"github.com/shardfeed/shardfeed/internal/engine"
 	"github.com/shardfeed/shardfeed/internal/rows/imagekind"
+	"github.com/shardfeed/shardfeed/internal/storage"
 	"github.com/shardfeed/shardfeed/internal/value"
-	"github.com/shardfeed/shardfeed/pipeline"
-	"github.com/shardfeed/shardfeed/shards"
 	"github.com/shardfeed/shardfeed/shards/images"
 )
 
@@ -87,10 +87,10 @@ const (
 
 // Reader reads rows from a pipeline and encodes them for Python. It is safe for concurrent use.
 type Reader struct {
-	*pipeline.Pipeline
+	*engine.Pipeline
 	Keep Keep
 
-	cfg         pipeline.Config
+	cfg         engine.Config
 	changes     value.Changes
 	keys        []rowKey
 	decoders    map[string]images.Decoder // keyed by column name
@@ -99,7 +99,7 @@ type Reader struct {
 }
 
 // Open opens a dataset for reading individual rows. It allows nulls, and ignores cfg.Pad and cfg.Alloc.
-func Open(ctx context.Context, data pipeline.Dataset, cfg pipeline.Config) (*Reader, error) {
+func Open(ctx context.Context, data engine.Dataset, cfg engine.Config) (*Reader, error) {
 	cfg.Options = Options(cfg.Options)
 	cfg.KeepDownloads = cfg.Sampler != nil // true for a Python Dataset, which a Loader may later read in batches
 	p, err := data.Open(ctx, cfg)          // leaves image decoding to Rows, which also handles nested images
@@ -115,7 +115,7 @@ func Open(ctx context.Context, data pipeline.Dataset, cfg pipeline.Config) (*Rea
 
 // Options returns opts adjusted for reading individual rows: nested values are not flattened, nulls are allowed, and
 // nothing is padded.
-func Options(opts shards.Options) shards.Options {
+func Options(opts storage.Options) storage.Options {
 	opts.Whole = true
 	opts.Nulls = true
 	opts.Pad = nil
@@ -159,7 +159,7 @@ func (r *Reader) Names() (names []string) {
 }
 
 // Stats returns the pipeline's statistics, including the time that the Reader has spent decoding images.
-func (r *Reader) Stats() pipeline.Stats {
+func (r *Reader) Stats() engine.Stats {
 	s := r.Pipeline.Stats()
 	s.Decode += time.Duration(r.decodeNanos.Load())
 	s.Images += time.Duration(r.decodeNanos.Load())
@@ -273,11 +273,11 @@ type encoder struct {
 	deferMode        deferMode
 	held             *heldFiles // if not nil, collects original image files instead of sending them
 	batch            *batch.Batch
-	columns          []batch.Column  // the columns of batch
-	decoder          images.Decoder  // image decoder for the current column
-	frames           pipeline.Frames // aligns random crops across the current row's images
-	rowIndex         int             // index of the current row in batch
-	scratch          value.Buffer    // scratch buffer for applying Reader.changes to a value
+	columns          []batch.Column // the columns of batch
+	decoder          images.Decoder // image decoder for the current column
+	frames           engine.Frames  // aligns random crops across the current row's images
+	rowIndex         int            // index of the current row in batch
+	scratch          value.Buffer   // scratch buffer for applying Reader.changes to a value
 }
 
 func (e *encoder) sample() int { return e.step.Samples[e.rowIndex] }
@@ -292,7 +292,7 @@ func (e *encoder) describeLocation(column string) string {
 func (e *encoder) writeRow() error {
 	e.writeOp(opFrame, 0, 0, 0, 0, 0, 0, 0, 0)
 	begin, attached := len(e.pickle), len(e.attachments)
-	e.frames = pipeline.Frames{}
+	e.frames = engine.Frames{}
 	if err := e.writeRowDict(); e.frames.Err() != nil || errors.Is(err, imagekind.ErrWouldClip) {
 		return err
 	} else if err != nil {

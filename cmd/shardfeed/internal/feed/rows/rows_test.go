@@ -18,11 +18,11 @@ import (
 	"github.com/apache/arrow/go/v15/arrow/memory"
 
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/engine"
 	"github.com/shardfeed/shardfeed/internal/files/slashpath"
+	"github.com/shardfeed/shardfeed/internal/storage"
 	"github.com/shardfeed/shardfeed/internal/testsupport/needs"
 	_ "github.com/shardfeed/shardfeed/internal/testsupport/testenv"
-	"github.com/shardfeed/shardfeed/pipeline"
-	"github.com/shardfeed/shardfeed/shards"
 )
 
 // Row values are compared with Hugging Face datasets in python/tests/dataset/test_rows.py.
@@ -42,12 +42,12 @@ func TestRowImagesMatchPipelineBatches(t *testing.T) {
 		must(t, jpeg.Encode(file, photo, nil))
 		must(t, os.WriteFile(filepath.Join(dir, fmt.Sprint(i, ".jpg")), file.Bytes(), 0o666))
 	}
-	cfg := pipeline.Config{Seed: 3, Select: []int{2, 1}, Images: pipeline.Images{Height: 8, Width: 6, Crop: "random", Flip: true}}
+	cfg := engine.Config{Seed: 3, Select: []int{2, 1}, Images: engine.Images{Height: 8, Width: 6, Crop: "random", Flip: true}}
 	cfg.Cache = t.TempDir()
-	p, err := pipeline.Open(t.Context(), dir, cfg)
+	p, err := engine.Open(t.Context(), dir, cfg)
 	must(t, err)
 	defer p.Close()
-	r, err := Open(t.Context(), pipeline.Files(dir, shards.Options{}), cfg)
+	r, err := Open(t.Context(), engine.Files(dir, storage.Options{}), cfg)
 	must(t, err)
 	defer r.Close()
 	before := r.Stats().Decode
@@ -91,9 +91,9 @@ func writeChatFile(t *testing.T) (path string, content []byte) {
 
 func TestCorruptFileErrorsIncludePath(t *testing.T) {
 	path, content := writeChatFile(t)
-	cfg := pipeline.Config{Options: shards.Options{Cache: t.TempDir()}}
+	cfg := engine.Config{Options: storage.Options{Cache: t.TempDir()}}
 	read := func(opened func()) ([]byte, error) {
-		r, err := Open(t.Context(), pipeline.Files(path, shards.Options{}), cfg)
+		r, err := Open(t.Context(), engine.Files(path, storage.Options{}), cfg)
 		if err != nil {
 			return nil, err
 		}
@@ -123,13 +123,13 @@ func TestCorruptFileErrorsIncludePath(t *testing.T) {
 func TestOpenRejectsInapplicableOptions(t *testing.T) {
 	path, _ := writeChatFile(t)
 	id := []string{"id"}
-	for want, cfg := range map[string]pipeline.Config{
-		"no column contains images":                  {Options: shards.Options{Columns: id}, Images: pipeline.Images{Flip: true}},
-		"requires a column of variable-length lists": {Options: shards.Options{Columns: id, MaxLength: 1}},
-		"a string for non-text column":               {Options: shards.Options{FillText: map[string]string{"id": "?"}}},
-		"are not read":                               {Options: shards.Options{Fill: map[string]float64{"chats": 0}}},
+	for want, cfg := range map[string]engine.Config{
+		"no column contains images":                  {Options: storage.Options{Columns: id}, Images: engine.Images{Flip: true}},
+		"requires a column of variable-length lists": {Options: storage.Options{Columns: id, MaxLength: 1}},
+		"a string for non-text column":               {Options: storage.Options{FillText: map[string]string{"id": "?"}}},
+		"are not read":                               {Options: storage.Options{Fill: map[string]float64{"chats": 0}}},
 	} {
-		if _, err := Open(t.Context(), pipeline.Files(path, shards.Options{}), cfg); err == nil || !strings.Contains(err.Error(), want) {
+		if _, err := Open(t.Context(), engine.Files(path, storage.Options{}), cfg); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("got %v, want %q", err, want)
 		}
 	}
@@ -141,24 +141,24 @@ func TestRowsReturnsEncodedImagesOnRequest(t *testing.T) {
 	dir, file := t.TempDir(), new(bytes.Buffer)
 	must(t, jpeg.Encode(file, photo, nil))
 	must(t, os.WriteFile(filepath.Join(dir, "0.jpg"), file.Bytes(), 0o666))
-	read := func(options pipeline.Images, files ...string) []byte {
-		cfg := pipeline.Config{Options: shards.Options{Cache: t.TempDir()}, Images: options}
-		r, err := Open(t.Context(), pipeline.Files(dir, shards.Options{}), cfg)
+	read := func(options engine.Images, files ...string) []byte {
+		cfg := engine.Config{Options: storage.Options{Cache: t.TempDir()}, Images: options}
+		r, err := Open(t.Context(), engine.Files(dir, storage.Options{}), cfg)
 		must(t, err)
 		defer r.Close()
 		payload, err := r.Rows(t.Context(), batch.Step{Samples: []int{0}}, files...)
 		must(t, err)
 		return payload
 	}
-	if !bytes.HasPrefix(read(pipeline.Images{}, "image"), file.Bytes()) {
+	if !bytes.HasPrefix(read(engine.Images{}, "image"), file.Bytes()) {
 		t.Error("without options, the row lacks the file")
 	}
-	crop := pipeline.Images{Height: 8, Width: 6, Crop: "random", Flip: true}
+	crop := engine.Images{Height: 8, Width: 6, Crop: "random", Flip: true}
 	ppm := append([]byte("P6\n6 8\n255\n"), read(crop)[:3*6*8]...)
 	if !bytes.HasPrefix(read(crop, "image"), ppm) {
 		t.Error("with a crop, the row lacks its pixels as a PPM file")
 	}
-	gray := pipeline.Images{Mode: "gray"}
+	gray := engine.Images{Mode: "gray"}
 	if !bytes.Equal(read(gray, "image"), read(gray)) {
 		t.Error("an image that isn't RGB has changed")
 	}

@@ -1,0 +1,185 @@
+package engine
+
+import (
+	"errors"
+	"fmt"
+	"math"
+	"slices"
+
+	"github.com/shardfeed/shardfeed/internal/engine/runstate"
+	"github.com/shardfeed/shardfeed/internal/engine/streamstate"
+	"github.com/shardfeed/shardfeed/internal/rows/fingerprint"
+	"github.com/shardfeed/shardfeed/sampler"
+)
+
+// Consumption reports how much of one source all ranks have consumed since the run began. A count is -1 if it
+// cannot be determined from the cursors.
+type Consumption struct {
+	Name string // the name of the source, or "" if it has none
+	// Rows is the number of rows delivered, or of packed rows if the source is packed. It excludes rows that pad
+	// the last step of an epoch.
+	Rows int
+	// Passes is the number of complete passes over the source, which may differ from the number of epochs. For a
+	// [Stream], it is the count of the slowest lane (see Streaming.Lanes).
+	Passes int
+
+	// Packed reports whether the source is a packed Stream. Only then are Tokens and Padding set.
+	// Tokens doesn't include the padding.
+	Packed          bool
+	Tokens, Padding int
+
+	// Changed reports whether the source is a Stream whose transform, packed length, files or lanes have changed.
+	// LeftOut is the number of documents that these changes have left out, whole or in part.
+	Changed bool
+	LeftOut int
+	// TooLong is the number of documents that Packing.TooLong has dropped. In a Stream, a document counts once
+	// the first row of its shuffle window has been delivered. For other sources, it is the total for the whole
+	// source, or 0 if the source is mixed with a Stream.
+	TooLong int
+}
+
+// unknown marks a count that cannot be determined from the cursors.
+const unknown = runstate.Unknown
+
+// Consumed reports how much of each source a run has consumed, without opening any data. Pass the cursors that
+// all ranks saved after the same step, or the result of [JoinCursors].
+//
+// The result includes removed sources. Named sources are listed in the order in which they were added. Unnamed
+// sources are listed in the order of the current mixture, as in batch.Batch.Sources, followed by the removed
+// ones.
+//
+// Without a [Stream], one cursor is enough. Such a cursor records only a position, so all rows before that position
+// count, including skipped and dropped ones.
+//
+// With a Stream, skipped steps do not count, nor do batches that a pinned.Feeder or loader.Map prefetched
+// and then discarded. However, after a Map that yields a type other than *batch.Batch, the items that later
+// stages prefetched do count. Tokens is -1 if the run was started by a release that did not
+// count tokens, or was ever resumed without the cursors of all ranks.
+func Consumed(cursors ...sampler.Cursor) ([]Consumption, error) {
+	c, err := JoinCursors(cursors...)
+	switch {
+	case err != nil:
+		return nil, err
+	case c == sampler.Cursor{}:
+		return nil, errors.New("pipeline: the cursor is empty; pass a cursor returned by Pipeline.Cursor")
+	case !hasValidPosition(c):
+		return nil, fmt.Errorf("sampler: the saved state is corrupt: invalid position (epoch %d, step %d, "+
+			"global batch size %d)", c.Epoch, c.Step, c.Global)
+	}
+	// c counts batches. With gradient accumulation, several batches on each rank make up one optimizer step.
+	at, err := toOptimizerPosition(c)
+	if err != nil {
+		return nil, err
+	}
+	if hasStreams := streamstate.IsStreamOrder(at.cursor.Order); hasStreams {
+		return consumedWithStreams(c) // this does its own conversion to optimizer steps
+	}
+	return consumedWithoutStreams(at.cursor, at.rowsInCurrentStep())
+}
+
+// hasValidPosition reports whether c's epoch, step and global batch size are in range, and c.Step*c.Global does not
+// overflow.
+func hasValidPosition(c sampler.Cursor) bool {
+	if c.Epoch < 0 || c.Step < 0 {
+		return false
+	}
+	return c.Global >= 1 && c.Step <= math.MaxInt/c.Global
+}
+
+// rowsInCurrentStep returns the number of rows that all ranks have consumed since the last completed optimizer step.
+// It returns unknown (-1) if p is in the middle of a step whose batches differ in size.
+func (p optimizerPosition) rowsInCurrentStep() int {
+	rowsPerStep, batchesPerRank := p.cursor.Global, p.accumulation.Batches // both for one optimizer step
+	isMidStep := p.extraBatches > 0
+	if isMidStep && rowsPerStep%(batchesPerRank*p.accumulation.Ranks) != 0 {
+		return unknown
+	}
+	rowsPerBatch := rowsPerStep / batchesPerRank // on all ranks together
+	return rowsPerBatch * p.extraBatches
+}
+
+// consumedWithoutStreams reports how much of each source has been consumed as of cursor c, for a dataset that
+// contains no Stream. c.Step counts completed optimizer steps, and extraRows is the number of rows consumed since
+// then, or -1 if unknown.
+func consumedWithoutStreams(c sampler.Cursor, extraRows int) ([]Consumption, error) {
+	if err := runstate.CheckVersion(c.Order); err != nil {
+		return nil, err
+	}
+	saved, err := runstate.Parse(c.Order)
+	if isUnsupportedOrder := errors.Is(err, runstate.ErrUnknownOrder); isUnsupportedOrder {
+		return nil, fmt.Errorf("pipeline: cannot compute the number of consumed rows for a custom sampler or a "+
+			"concatenation of weighted datasets (sampling order %.80q); count the rows in the training loop instead",
+			c.Order)
+	}
+	if err != nil {
+		return nil, err
+	}
+	position := runstate.EpochPosition{Epoch: c.Epoch, Position: c.Step * c.Global}
+	consumed, err := saved.Consumed(c.Seed, c.Global, position, extraRows)
+	if err != nil {
+		return nil, fmt.Errorf("sampler: the saved state is corrupt: %w", err)
+	}
+	all := make([]Consumption, len(consumed))
+	for i, each := range consumed {
+		source := saved.Sources[each.ID]
+		all[i] = Consumption{Name: source.Name, Rows: each.Rows, Passes: each.Passes, TooLong: source.NumDroppedDocuments()}
+	}
+	return all, nil
+}
+
+// consumedWithStreams reports how much of each source has been consumed as of cursor c, for a dataset that contains a
+// Stream.
+func consumedWithStreams(c sampler.Cursor) ([]Consumption, error) {
+	run, err := parseStreamRun(c)
+	if err != nil {
+		return nil, err
+	}
+	marks, err := run.ParseBookmarks(c.Bookmarks) // the saved file positions of the streams
+	if err != nil {
+		return nil, err
+	}
+	if err := run.checkRanks(); err != nil {
+		return nil, err
+	}
+	return moveSourcesToFront(run.consumption(marks), run.MixtureIDs), nil
+}
+
+// moveSourcesToFront returns a reordered copy of sources in which the entries at the indices ids come first, in the
+// order given.
+func moveSourcesToFront(sources []Consumption, ids []int) (sorted []Consumption) {
+	for _, id := range ids {
+		sorted = append(sorted, sources[id])
+	}
+	for id, source := range sources {
+		if !slices.Contains(ids, id) {
+			sorted = append(sorted, source)
+		}
+	}
+	return sorted
+}
+
+// JoinCursors merges the cursors that all ranks saved after the same step. With the merged cursor, each lane of
+// a [Stream] resumes directly at its current shuffle window.
+//
+// Resuming from a single rank's cursor yields the same rows, but is slower, because the other ranks must
+// transform all their earlier rows again. A stream that has changed resumes exactly only from the merged cursor.
+func JoinCursors(cursors ...sampler.Cursor) (sampler.Cursor, error) {
+	if len(cursors) == 0 {
+		return sampler.Cursor{}, errors.New("pipeline: no saved states were provided; pass one per rank")
+	}
+	var bookmarks []string
+	joined := cursors[0]
+	for i, c := range cursors {
+		bookmarks = append(bookmarks, c.Bookmarks)
+		c.Bookmarks = joined.Bookmarks                                   // each rank has its own bookmarks, so exclude them from the comparison
+		if fingerprint.Trim(c.Order) == fingerprint.Trim(joined.Order) { // ranks may read different copies of the files
+			c.Order = joined.Order
+		}
+		if c != joined {
+			return sampler.Cursor{}, fmt.Errorf("pipeline: saved state %d (epoch %d, "+
+				"step %d) is from a different step or run than saved state 0 (epoch %d, step %d); "+
+				"pass the states of all ranks from the same checkpoint", i, c.Epoch, c.Step, joined.Epoch, joined.Step)
+		}
+	}
+	return joined.WithBookmarks(bookmarks...), nil
+}

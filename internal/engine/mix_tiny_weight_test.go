@@ -1,0 +1,119 @@
+package engine_test
+
+import (
+	"fmt"
+	"math"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/engine"
+	"github.com/shardfeed/shardfeed/sampler"
+)
+
+// sourcesOfIDs returns n datasets or streams of 1,000 rows, whose column id counts from 1,000 times their index.
+func sourcesOfIDs(t *testing.T, n int, isStream bool) (sources []engine.Dataset) {
+	for source := range n {
+		var lines []string
+		for row := range 1000 {
+			lines = append(lines, fmt.Sprintf(`{"id": %d}`, 1000*source+row))
+		}
+		sources = append(sources, filesOrStream(writeRowsAsJSON(t, lines...), isStream))
+	}
+	return sources
+}
+
+// readIDsFrom resumes p from a cursor, and returns the ids of the next steps and the cursor after them.
+func readIDsFrom(t *testing.T, p *engine.Pipeline, from sampler.Cursor, steps int) (ids []int64, at sampler.Cursor) {
+	t.Helper()
+	epoch, skip, err := p.Resume(from)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for b, err := range p.Epochs(t.Context(), epoch, skip, math.MaxInt) {
+		if err != nil {
+			t.Fatal(err)
+		}
+		ids = batch.Append(ids, b.Column("id"))
+		if steps--; steps == 0 {
+			return ids, p.Cursor(b.Step)
+		}
+	}
+	t.Fatalf("the run ended %d steps early", steps)
+	return nil, at
+}
+
+func TestTinyWeightGetsItsShare(t *testing.T) {
+	for _, c := range []struct {
+		order    string
+		isStream bool
+	}{{}, {order: "streaming"}, {order: "streaming:auto"}, {isStream: true}} {
+		sources := sourcesOfIDs(t, 3, c.isStream)
+		for _, tiny := range []float64{1e-5, 2e-9} {
+			// An epoch is too short for even one row of the last source.
+			mixture := engine.Mix(sources, []float64{0.7, 0.3, tiny}, 20_000)
+			ids, _ := readIDsFrom(t, openDataset(t, mixture, engine.Config{GlobalBatch: 2000, Order: c.order}), sampler.Cursor{}, 100)
+			drawn := make([]float64, 3)
+			for _, id := range ids {
+				drawn[id/1000]++
+			}
+			if want := float64(len(ids)) * tiny; math.Abs(drawn[2]-want) > 1 || math.Abs(drawn[1]/drawn[0]-3.0/7) > 1e-3 {
+				t.Errorf("%+v, weight %v: the sources gave %v rows, want 70%%, 30%% and %.1f rows", c, tiny, drawn, want)
+			}
+		}
+	}
+}
+
+func TestShareTooSmallToDraw(t *testing.T) {
+	for _, isStream := range []bool{false, true} {
+		sources, cfg := sourcesOfIDs(t, 2, isStream), engine.Config{GlobalBatch: 8}
+		_, err := engine.Mix(sources, []float64{1, 1e-12}, 80).Open(t.Context(), cfg)
+		if err == nil || !strings.Contains(err.Error(), "source 1") || !strings.Contains(err.Error(), "raise its weight, or set it to 0") {
+			t.Errorf("stream %t: Open = %v, want an error about the weight of source 1", isStream, err)
+		}
+		for _, weight := range []float64{1e-9, 0} {
+			ids, _ := readIDsFrom(t, openDataset(t, engine.Mix(sources, []float64{1, weight}, 80), cfg), sampler.Cursor{}, 10)
+			if len(ids) != 80 || slices.Max(ids) >= 1000 {
+				t.Errorf("stream %t, weight %v: the ids are %v, want 80 of the first source", isStream, weight, ids)
+			}
+		}
+	}
+}
+
+// A released state of a mixture whose share was wrong needs AllowChanges, and then repeats no row. Later states of that
+// mixture resume exactly.
+func TestResumeWithTinyWeight(t *testing.T) {
+	for _, isStream := range []bool{false, true} {
+		sources, cfg := sourcesOfIDs(t, 2, isStream), engine.Config{GlobalBatch: 8}
+		mixture := engine.Mix(sources, []float64{1, 1e-6}, 800)
+		// These are the weights to which v0.12.0 rounded those of mixture.
+		before, released := readIDsFrom(t, openDataset(t, engine.Mix(sources, []float64{65535, 1}, 800), cfg), sampler.Cursor{}, 10)
+		released = withoutFingerprint(released)
+		if _, _, err := openDataset(t, mixture, cfg).Resume(released); err == nil || !strings.Contains(err.Error(), "now gets its share") {
+			t.Errorf("stream %t: Resume = %v, want an error about the corrected share", isStream, err)
+		}
+		allowing := cfg
+		allowing.AllowChanges, allowing.Warn = true, func(string) {}
+		all, _ := readIDsFrom(t, openDataset(t, mixture, allowing), released, 20)
+		first, saved := readIDsFrom(t, openDataset(t, mixture, allowing), released, 10)
+		rest, _ := readIDsFrom(t, openDataset(t, mixture, cfg), saved, 10)
+		if !slices.Equal(slices.Concat(first, rest), all) {
+			t.Errorf("stream %t: the resumed run reads %v and %v, want %v", isStream, first, rest, all)
+		}
+		if distinct := slices.Compact(slices.Sorted(slices.Values(slices.Concat(before, all)))); len(distinct) != 240 {
+			t.Errorf("stream %t: the run has read %d distinct rows, want 240", isStream, len(distinct))
+		}
+	}
+}
+
+// The smallest share of v0.12.0 was about 1.526e-5. A mixture keeps its order unless that is off by more than 1%.
+func TestOrderChangesOnlyIfShareWasMissed(t *testing.T) {
+	sources := sourcesOfIDs(t, 2, false)
+	for weight, wantChange := range map[float64]bool{1.52e-5: false, 1.5e-5: true} {
+		p := openDataset(t, engine.Mix(sources, []float64{1, weight}, 800), engine.Config{GlobalBatch: 8})
+		if _, _, err := p.Resume(withoutFingerprint(p.Cursor(batch.Step{}))); (err != nil) != wantChange {
+			t.Errorf("weight %v: Resume = %v, want an error: %t", weight, err, wantChange)
+		}
+	}
+}

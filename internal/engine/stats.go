@@ -1,0 +1,107 @@
+package engine
+
+import (
+	"sync"
+	"time"
+
+	"github.com/shardfeed/shardfeed/internal/engine/view"
+	"github.com/shardfeed/shardfeed/internal/waiting/timing"
+	"github.com/shardfeed/shardfeed/loader"
+)
+
+// Stats reports how a Pipeline has spent its time. The counters of loader.Stats and the times of
+// the stages never decrease, so a monitoring system can compute their rates. Pace contains current values.
+type Stats struct {
+	// Stats describes the iterations over Epoch and Epochs. Its WaitShare is the fraction of their time spent
+	// waiting for data, including the time that Open spent fetching and decoding files. If loader.Map consumes
+	// the pipeline, these numbers describe Map instead of your training loop: see loader.Mapper.
+	loader.Stats
+	// The time that batches spent in each stage, summed over the workers. Files are downloaded and decoded
+	// into a cache in the background. That work counts only while a batch waits for it.
+	Download  time.Duration // fetching remote files
+	Decode    time.Duration // decoding files into the cache, and decoding images
+	Images    time.Duration // the part of Decode that is for images
+	Gather    time.Duration // copying rows into batches, from memory or the disk
+	Transform time.Duration // the program's own code: Config.Transform, Streaming.Transform and Data.Read
+
+	// Pace reports the current number of workers and prefetch depth. It also separates recent waiting from
+	// waiting at startup and between epochs.
+	Pace loader.Pace
+
+	streams    bool // whether the pipeline has streams
+	localRanks int  // the number of ranks on this machine
+}
+
+// Stats returns the statistics since Open. It may be called at any time.
+func (p *Pipeline) Stats() Stats {
+	s := p.batches.times.stats(p.loader.Stats(), p.set)
+	s.Pace = p.loader.Pace()
+	s.Pace.Start += p.batches.times.tables.Sum(timing.Opening) // the wait at startup includes Open
+	s.localRanks = p.cfg.localRanks()
+	return s
+}
+
+// stageTimes accumulates the time spent in each loading stage.
+type stageTimes struct {
+	gather, images, transform timing.Clock
+	tables                    timing.Meter // the times that the tables report, such as for downloading
+
+	// Some times are estimates. These fields store the last reported values, so that the reports never decrease.
+	mu                         sync.Mutex
+	cacheDownload, cacheDecode time.Duration // the two parts of the wait for the cache
+	copying                    time.Duration // Stats.Gather
+}
+
+// stats builds the pipeline's Stats from the timings in t, the loader's statistics, and the timings of any streams in
+// set.
+func (t *stageTimes) stats(loaderStats loader.Stats, set *view.Set) Stats {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	// Read the gather clock before the times that are subtracted from it, so that the result is never too high.
+	gathering := t.gather.Sum()
+	opening := t.tables.Sum(timing.Opening) // how long Open has waited for the cache
+	blocked := t.tables.Sum(timing.Blocked) // how long batches have waited for it
+	t.splitCacheWait(opening + blocked)
+
+	s := Stats{Stats: loaderStats, Download: t.cacheDownload}
+	s.Wait += opening
+	s.Images = t.images.Sum()
+	s.Decode = t.cacheDecode + s.Images
+	// The gather clock includes the waits for the cache and the calls to Data.Read, which belong to other stages.
+	customRead := set.CustomReadTime()
+	t.copying = max(t.copying, gathering-blocked-customRead)
+	s.Gather = t.copying
+	s.Transform = t.transform.Sum() + customRead
+	s.addStreamTimes(set)
+	return s
+}
+
+// splitCacheWait estimates how much of the time spent waiting for the disk cache was due to downloading and how much
+// to decoding. It stores the results in t.cacheDownload and t.cacheDecode. The caller must hold t.mu.
+func (t *stageTimes) splitCacheWait(totalWait time.Duration) {
+	downloading := t.tables.Sum(timing.Downloading)
+	filling := t.tables.Sum(timing.Filling) // downloading and decoding together
+	downloadShare := min(1, float64(downloading)/float64(max(1, filling)))
+	estimate := time.Duration(downloadShare * float64(totalWait))
+	// Neither part may decrease. If the last report was 3s of download and 5s of decoding, and the total is now 10s,
+	// the download must be between 3s and 5s.
+	minDownload := t.cacheDownload
+	maxDownload := totalWait - t.cacheDecode
+	t.cacheDownload = min(max(minDownload, estimate), maxDownload)
+	t.cacheDecode = totalWait - t.cacheDownload
+}
+
+// addStreamTimes adds to s the time that the streams in set have spent reading and transforming rows.
+func (s *Stats) addStreamTimes(set *view.Set) {
+	s.streams = set.HasStreams()
+	for _, source := range set.Streams() {
+		if !source.Foreign { // the process that runs a foreign transform measures it
+			s.Transform += time.Duration(source.Transforming.Load())
+		}
+		if source.Head().Remote() { // the stream's files are remote
+			s.Download += time.Duration(source.Reading.Load())
+		} else {
+			s.Decode += time.Duration(source.Reading.Load())
+		}
+	}
+}

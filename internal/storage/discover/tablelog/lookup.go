@@ -1,0 +1,178 @@
+package tablelog
+
+import (
+	"context"
+	"errors"
+	"io/fs"
+	"iter"
+	"os"
+	"path"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/shardfeed/shardfeed/internal/files/slashpath"
+	"github.com/shardfeed/shardfeed/internal/storage/discover/filelist"
+	"github.com/shardfeed/shardfeed/internal/storage/source"
+)
+
+// This file looks for the logs that a listing does not contain, because the path selects a partition or single files.
+
+// These limit the number of unsuccessful lookups for the log of one table format, so that the cost does not
+// grow with the number of files.
+const (
+	maxRemoteLookups = 16
+	maxLocalLookups  = 256
+)
+
+// LookUp returns the tables that contain some of files, apart from the known ones. files must be sorted by name.
+func LookUp(ctx context.Context, files []source.File, known []*Table) []*Table {
+	files = excludeTables(source.Filter(files, MayBelongToTable), known)
+	tables := lookUpAllFormats(ctx, files)
+	if files = excludeTables(files, tables); len(files) == 0 {
+		return tables
+	}
+	if !source.IsRemote(files[0].Name) && !filepath.IsAbs(files[0].Name) {
+		workDir, _ := os.Getwd() // the root may be above it; if this fails, no relative path could have been listed
+		for _, t := range lookUpAllFormats(ctx, resolveNames(workDir, files)) {
+			t.workDir = workDir
+			tables = append(tables, t)
+		}
+	}
+	for _, kind := range tableFormats() {
+		if kind.logDir == "" && slices.ContainsFunc(files, func(f source.File) bool { return kind.mayHaveWritten(path.Split(f.Name)) }) {
+			tables = append(tables, &Table{dir: commonDir(files), kind: kind})
+		}
+	}
+	return tables
+}
+
+// commonDir returns the deepest directory that contains all of files, which must be sorted by name.
+func commonDir(files []source.File) string {
+	return slashpath.CommonDir([]string{files[0].Name, files[len(files)-1].Name})
+}
+
+// excludeTables returns the files that are in none of the tables.
+func excludeTables(files []source.File, tables []*Table) []source.File {
+	for _, t := range tables {
+		files = filelist.Subtract(files, filelist.WithPrefix(files, t.dir))
+	}
+	return files
+}
+
+// resolveNames returns files with names that are relative to workDir made absolute, and sorted. It returns files
+// itself if workDir is empty.
+func resolveNames(workDir string, files []source.File) []source.File {
+	if workDir == "" {
+		return files
+	}
+	files = slices.Clone(files)
+	for i, f := range files {
+		files[i].Name, files[i].Root = slashpath.Join(workDir, f.Name), slashpath.Join(workDir, f.Root)
+	}
+	slices.SortFunc(files, source.CompareNames)
+	return files
+}
+
+func lookUpAllFormats(ctx context.Context, files []source.File) (tables []*Table) {
+	if len(files) == 0 {
+		return nil
+	}
+	for _, kind := range tableFormats() {
+		if kind.logDir != "" {
+			tables = append(tables, kind.lookUp(ctx, files, commonDir(files))...)
+		}
+	}
+	return tables
+}
+
+// MayBelongToTable is a quick test for a data file of any table format, on storage that can list directories.
+func MayBelongToTable(f *source.File) bool {
+	name := f.Name[strings.LastIndexByte(f.Name, '/')+1:]
+	isTableData := strings.HasSuffix(name, ".parquet") || strings.HasPrefix(name, "part-")
+	return isTableData && !f.Hidden && !strings.HasPrefix(f.Name, "http://") && !strings.HasPrefix(f.Name, "https://")
+}
+
+// lookUp returns the tables of format k that contain some of files. base is the common directory of the files.
+func (k *tableFormat) lookUp(ctx context.Context, files []source.File, base string) (tables []*Table) {
+	isSearched, lookupsLeft := map[string]bool{}, maxLocalLookups
+	if source.IsRemote(files[0].Name) {
+		lookupsLeft = maxRemoteLookups
+	}
+	for len(files) > 0 && lookupsLeft > 0 {
+		f := files[0]
+		files = files[1:]
+		dir, name := path.Split(f.Name)
+		if !k.mayHaveWritten(dir, name) {
+			continue
+		}
+		files = skipFilesIn(files, dir)
+		for root := range k.possibleRoots(f, base) {
+			if isSearched[root] {
+				continue
+			}
+			isSearched[root] = true
+			log, err := source.List(ctx, root+k.logDir) // most directories have no log
+			if k.recognizes(log) || k.isUnreadableLog(root, name, err) {
+				tables = append(tables, &Table{dir: root, kind: k, log: log, logErr: err})
+				files = files[len(filelist.WithPrefix(files, root)):]
+				break
+			}
+			lookupsLeft--
+		}
+	}
+	return tables
+}
+
+// isUnreadableLog reports whether err shows that root has a local log of format k, which may not be read or contains a
+// broken link. A directory with a common name such as metadata counts only if the name of the data file fits the format
+// too.
+func (k *tableFormat) isUnreadableLog(root, dataName string, err error) bool {
+	failed, ok := errors.AsType[*fs.PathError](err)
+	fitsFormat := k.dataName().MatchString(dataName) && !strings.HasPrefix(dataName, "part-") // plain Spark output has UUIDs too
+	if !ok || k.isLog != nil && !fitsFormat {
+		return false
+	}
+	isForbidden := failed.Op != "stat" && errors.Is(err, fs.ErrPermission)
+	isInsideLog := strings.HasPrefix(slashpath.Clean(failed.Path), slashpath.Clean(root+k.logDir)+"/")
+	return isForbidden || isInsideLog
+}
+
+// mayHaveWritten reports whether the named file in dir could be a data file of format k. A lookup in object storage
+// is slow, so there, a file with any other name counts only if it is in a partition.
+func (k *tableFormat) mayHaveWritten(dir, name string) bool {
+	if k.onlyParquet && path.Ext(name) != ".parquet" {
+		return false
+	}
+	isWorthALookup := !source.IsRemote(dir) || strings.Contains(dir, "=")
+	return k.adoptsFiles && isWorthALookup || k.dataName().MatchString(name)
+}
+
+// skipFilesIn returns files without the leading ones that are directly in dir.
+func skipFilesIn(files []source.File, dir string) []source.File {
+	isElsewhere := func(f source.File) bool { return f.Name[:strings.LastIndexByte(f.Name, '/')+1] != dir }
+	if i := slices.IndexFunc(files, isElsewhere); i >= 0 {
+		return files[i:]
+	}
+	return nil
+}
+
+// possibleRoots yields the directories above f that could be the root of its table, innermost first. It omits
+// partitions other than base, and directories whose log would have been listed.
+func (k *tableFormat) possibleRoots(f source.File, base string) iter.Seq[string] {
+	dir, _ := path.Split(f.Name)
+	listedDir := strings.TrimPrefix(strings.TrimSuffix(f.Root, "/")+"/", "./")
+	return func(yield func(string) bool) {
+		for root := dir; !strings.HasSuffix(root, "//"); root, _ = path.Split(strings.TrimSuffix(root, "/")) {
+			isPartition := root != base && strings.Contains(path.Base(root), "=")
+			wasListed := f.Root != f.Name && strings.HasPrefix(root, listedDir)
+			isPossible := !isPartition && !wasListed && k.dataDir().MatchString(dir[len(root):])
+			if isPossible && !yield(root) {
+				return
+			}
+			if isTop := root == "" || root == "/"; isTop {
+				return
+			}
+		}
+	}
+}

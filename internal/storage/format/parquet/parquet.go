@@ -1,0 +1,123 @@
+package parquet
+
+import (
+	"bytes"
+	"context"
+	"encoding/base64"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/apache/arrow/go/v15/arrow"
+
+	"github.com/shardfeed/shardfeed/internal/platform/cores"
+	"github.com/shardfeed/shardfeed/internal/storage/format"
+	arrowfile "github.com/shardfeed/shardfeed/internal/storage/format/arrow"
+	"github.com/shardfeed/shardfeed/internal/storage/ipcfile"
+	"github.com/shardfeed/shardfeed/internal/storage/source"
+)
+
+// Version is the version of this reader's output. See format.Format.Version.
+const Version = 0 + arrowfile.Version
+
+// ChecksVersion is the version of this reader's validation. See format.Format.ChecksVersion.
+const ChecksVersion = 1 + arrowfile.ChecksVersion
+
+// Format is Apache Parquet. Each row group is a part.
+var Format = &format.Format{
+	Name:          "parquet",
+	Version:       Version,
+	ChecksVersion: ChecksVersion,
+	Suffixes:      []string{".parquet", ".parq", ".pq"},
+	Sniff:         func(head []byte) bool { return bytes.HasPrefix(head, []byte(magic)) || looksEncrypted(head) },
+	Open:          openAll,
+	Footers:       true,
+	RichTypes:     true,
+}
+
+func openAll(ctx context.Context, set *format.Set) ([]format.Part, error) {
+	return format.EachFile(open)(ctx, set)
+}
+
+func open(ctx context.Context, in *format.File, set *format.Set) ([]format.Part, error) {
+	footer, plain, err := readFooter(ctx, in)
+	if err != nil {
+		return nil, err
+	}
+	if len(footer.fields) == 0 && footer.meta.NumRows == 0 { // pandas writes such a file for an empty DataFrame
+		return nil, nil
+	} else if len(footer.fields) == 0 {
+		return nil, in.Err(errors.New("the file has no columns"))
+	}
+	if len(set.Wanted) == 0 {
+		if err := format.CheckColumnMemory(len(footer.leaves), set.Mode); err != nil {
+			return nil, in.Err(err)
+		}
+	}
+	t := arrowfile.File{File: in, Set: set, Wanted: set.Wanted, Whole: set.Mode.Whole, ImageNames: set.ImageNames, Cost: footer.cost}
+	t.Read = func(ctx context.Context, part int, chosen ipcfile.FieldMask, use func(arrays []arrow.Array, row int) error) (err error) {
+		ctx, cancel := context.WithCancel(ctx)
+		defer cancel()
+		var r source.Reader
+		if plain {
+			r, err = source.Open(ctx, in.File)
+		} else {
+			r, _, err = in.Open(ctx)
+		}
+		if err != nil {
+			return err
+		}
+		defer r.Close()
+		row := 0 // the row number within the file
+		for i := range part {
+			row += footer.numRows(i)
+		}
+		blocks, release := footer.read(r, part, chosen, t.KeepsDictionary, cores.FromContext(ctx))
+		defer release()
+		for arrays, err := range prefetch(blocks) {
+			if err != nil {
+				return in.ErrInRow(format.ExplainEOF(err), row)
+			}
+			if err := use(arrays, row); err != nil {
+				cancel() // the prefetch of the next block may be waiting for the network
+				return err
+			}
+			row += arrays[0].Len()
+		}
+		return nil
+	}
+	_, all := footer.project(nil)
+	for i := range footer.meta.RowGroups {
+		t.Names = append(t.Names, fmt.Sprintf("%s, row group %d", in.Name, i))
+		t.Rows, t.Bytes = append(t.Rows, footer.numRows(i)), append(t.Bytes, footer.decodedSize(i, all))
+	}
+	hints, stored, err := readHints(footer.schema.Metadata())
+	if err != nil {
+		return nil, in.Err(err)
+	}
+	t.HasInt96 = slices.ContainsFunc(footer.leaves, (*leaf).isInt96)
+	footer.restoreTimeZones(set.Mode.Whole)
+	t.OriginalSchema, _ = arrowfile.Schema(stored) // the schema may be missing, or use newer types
+	parts, err := t.Parts(ctx, footer.schema, hints)
+	rejectVariants(in, parts, footer.variants())
+	return parts, err
+}
+
+// readHints parses the Arrow, Hugging Face and pandas entries in a Parquet file's metadata, which add details such as
+// list lengths. It also returns the serialized Arrow schema, which only Arrow-based writers store.
+func readHints(metadata arrow.Metadata) (hints *ipcfile.File, schema []byte, err error) {
+	datasets, _ := metadata.GetValue("huggingface")
+	text, _ := metadata.GetValue("ARROW:schema")
+	schema, err = base64.StdEncoding.DecodeString(text)
+	if err != nil {
+		return nil, nil, fmt.Errorf("failed to decode ARROW:schema metadata: %w", err)
+	}
+	hints, err = ipcfile.ReadSchema(schema, []byte(datasets))
+	if err != nil {
+		return nil, nil, fmt.Errorf("invalid ARROW:schema metadata: %w", err)
+	}
+	if pandas, ok := metadata.GetValue("pandas"); ok {
+		hints.SetIndex([]byte(pandas))
+	}
+	return hints, schema, nil
+}

@@ -1,0 +1,26 @@
+package mapped
+
+import (
+	"github.com/shardfeed/shardfeed/internal/rows/traits"
+	"github.com/shardfeed/shardfeed/internal/storage/ipcfile"
+)
+
+// propagateTimeUnit copies the recorded time unit between a and b, which are the same column in two shards, if one of
+// them has no unit. Earlier releases did not record units, and a resumed write job may mix old and new shards.
+func propagateTimeUnit(a, b *ipcfile.Column) {
+	switch {
+	case a.HasRecordedUnit && b.Unit == 0:
+		b.Unit, b.HasRecordedUnit = a.Unit, true
+	case b.HasRecordedUnit && a.Unit == 0:
+		a.Unit, a.HasRecordedUnit = b.Unit, true
+	}
+}
+
+// Traits returns the units and encodings of the columns that are read.
+func (t *Table) Traits() traits.Traits {
+	all := traits.New()
+	for _, c := range t.columns {
+		all.Add(c.Field.Name, c.Unit, c.Encodings)
+	}
+	return all
+}

@@ -1,0 +1,305 @@
+package storage
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/shardfeed/shardfeed/internal/base/fault"
+	"github.com/shardfeed/shardfeed/internal/files/cachedir"
+	"github.com/shardfeed/shardfeed/internal/files/inflight"
+	"github.com/shardfeed/shardfeed/internal/remote/redact"
+	"github.com/shardfeed/shardfeed/internal/storage/cache"
+	"github.com/shardfeed/shardfeed/internal/storage/discover"
+	"github.com/shardfeed/shardfeed/internal/storage/format"
+	"github.com/shardfeed/shardfeed/internal/storage/format/arrow"
+	"github.com/shardfeed/shardfeed/internal/storage/ipcfile"
+	"github.com/shardfeed/shardfeed/internal/storage/manifest"
+	"github.com/shardfeed/shardfeed/internal/storage/mapped"
+	"github.com/shardfeed/shardfeed/internal/storage/schema"
+	"github.com/shardfeed/shardfeed/internal/storage/source"
+)
+
+// Open opens a dataset for random access. path is a file, a directory, a glob pattern such as train/*.parquet,
+// a URL such as s3://bucket/train/ or hf://datasets/user/name, or an index written by [WriteIndex].
+// The caller must close the Table.
+//
+// Local Arrow files are memory-mapped in place. Most other data is decoded once, on all cores, into shards in
+// Options.Cache, which later calls and other processes reuse. If the row counts are known in advance, as in
+// Parquet files, Open returns immediately and Read decodes data on demand.
+//
+// # Arrow files
+//
+// In a directory, Open reads the files that end in .arrow, sorted by name. They must have the same columns.
+// If a local or remote directory has an index.json, only the shards listed there are read, and they must match it.
+// Skipped files are reported to Options.Warn. For a directory written by Dataset.save_to_disk of Hugging Face
+// datasets, Open maps the files listed in state.json, in that order.
+//
+// Open does not read the rows of Arrow files unless Options.Checksums is set. It does read the lengths of nested
+// lists, which must all be equal. Shards written by convert or shardfeed.write may have columns that cannot be read
+// in place, such as decimals and lists of text. Only those columns are decoded, and only if they are selected.
+//
+// # Token files and mounted buckets
+//
+// Local, uncompressed token files are also memory-mapped in place, unless Options.Documents or CopyFiles is set.
+// On an rclone or gcsfuse mount, token, Arrow and tar files are copied to the cache on demand, provided that the
+// cache is large enough for all of them.
+//
+// # Remote data
+//
+// Remote data is fetched one file at a time, with these exceptions:
+//
+//   - Parquet is fetched by row group, with only the selected columns.
+//   - Uncompressed .npy files in C order, and token files without Options.Documents, are fetched in slices
+//     of 32 to 64 MiB.
+//   - The files of a media directory are fetched in groups of 128 MiB.
+func Open(path string, opts Options) (*Table, error) {
+	given := opts
+	defer opts.startProgressMonitor(path)()
+	pinned := cachedir.Pin(path)
+	var rows mapped.Reader
+	found, err := findFiles(path, &opts)
+	releaseCopies, leaveRun := func() {}, func() {}
+	unpin := func() {
+		pinned()
+		releaseCopies()
+		leaveRun()
+		source.Release(opts.Context)
+	}
+	hasUnknownTime := false
+	var opened *openedFiles
+	if err == nil {
+		opened, opts.Context = recordOpenedFiles(opts.Context, found)
+		hasUnknownTime, leaveRun = opts.joinRunIfModTimeUnknown(path, found)
+		releaseCopies = opts.useBucketCopies(path, found, forTable)
+		rows, err = openReader(path, found, &opts)
+		source.TrimCache(opts.Context, opts.CacheSize)
+	}
+	if err != nil {
+		unpin()
+		return nil, err
+	}
+	t := &Table{unpin: unpin, oldRowsHint: strings.Join(found.LegacyRowHints, ", and "), snapshot: found.Snapshot}
+	t.version, t.maxLength = computeVersion(rows, found.Files, opts), opts.MaxLength
+	t.origin, t.opened = lazyOrigin(found, opts), opened
+	t.findLoss = (*Table).detectLostFile
+	t.locate = newLocator(rows)
+	t.files = listFiles(found)
+	t.explicitFormat = explicitFormat(found, opts)
+	if lazy, ok := lazyReader(rows); ok {
+		t.footprint = lazy
+	}
+	if slices.ContainsFunc(rows.Columns(), schema.Column.Ragged) { // only if needed, because the loader retains the file list
+		t.loadHistograms = newHistogramLoader(opts.Context, found)
+	}
+	t.isRemote = isRemote(found)
+	t.categories = cache.Categories(rows)
+	t.setRows(rows)
+	t.setTraits(path, found, given)
+	if err := t.checkMatrix(path, opts); err != nil {
+		return nil, errors.Join(err, t.Close())
+	}
+	types, _ := cache.TypesOf(rows)
+	if err := opts.checkDeclaredTypes(path, t, types); err != nil {
+		return nil, errors.Join(err, t.Close())
+	}
+	t.version += t.matrixVersionSuffix(types, opts)
+	t.checkNestedFill(path, given.withDefaults())
+	t.traits.HasUnknownTime = hasUnknownTime
+	t.traits.Corrections = opts.corrections()
+	t.traits.Files = newFingerprintListing(opts.Context, found)
+	if err := t.findFixedLists(opts); err != nil {
+		return nil, errors.Join(err, t.Close())
+	}
+	hasClasses := slices.ContainsFunc(t.columns, func(c Column) bool { return len(c.Classes) > 0 })
+	t.byClass = hasClasses && found.Format != nil && found.Format.ImageFolder
+	t.exact = newExactCopier(t, path, found, given)
+	if t.exact == nil && cache.MayLackKeys(rows) {
+		t.openWhole = func() (*Table, error) { return Open(path, t.wholeOptions(given)) }
+	}
+	return t, nil
+}
+
+// isRemote reports whether the dataset's files have to be downloaded.
+func isRemote(found *discover.Found) bool {
+	return len(found.Files) > 0 && source.IsRemote(found.Files[0].Name) || found.Index != nil && source.IsRemote(found.Index.Located.Dir())
+}
+
+// findFiles discovers the data files at path for opening as a Table. It also fills in the defaults of opts.
+func findFiles(path string, opts *Options) (*discover.Found, error) {
+	return findFilesFor(path, opts, forTable)
+}
+
+// openMode specifies whether a dataset is opened as a Table, for indexing, or as a Stream.
+type openMode int
+
+const (
+	forTable openMode = iota
+	forIndex
+	forStream
+)
+
+func findFilesFor(path string, opts *Options, mode openMode) (*discover.Found, error) {
+	*opts = opts.withDefaults() // first, because the caller needs the context to clean up after an error
+	opts.logCorrections()
+	if opts.MaxLength > 0 {
+		opts.exemptions = new(schema.Exemptions)
+	}
+	if opts.Timeout < 0 {
+		return nil, fault.Optionf("shards: invalid Options.Timeout %v: must not be negative", opts.Timeout)
+	}
+	err := opts.checkHashTypes()
+	if err != nil {
+		return nil, err
+	}
+	if opts.Context, err = inflight.With(opts.Context); err != nil {
+		return nil, err
+	}
+	if source.IsRemote(path) {
+		if err := opts.prepareRemoteAccess(); err != nil {
+			return nil, err
+		}
+	} else {
+		root, _ := cachedir.Root(opts.Cache) // files that are read in place need no cache directory
+		opts.Context = source.With(opts.Context, root, opts.Warn)
+	}
+	discoverOpts := opts.discoverOptions()
+	discoverOpts.Indexing = mode == forIndex
+	discoverOpts.Reading = mode != forIndex
+	discoverOpts.Streaming = mode == forStream
+	discoverOpts.SkipBad = opts.SkipBad
+	found, err := discover.Find(opts.Context, path, discoverOpts)
+	if err == nil && found.Index != nil {
+		opts.warnAboutIndexOptions(opts.Context, redact.Path(path), found.Index)
+		found.Index, err = opts.shareHashesWithIndex(redact.Path(path), found.Index)
+	}
+	isLocalIndex := err == nil && found.Index != nil && !source.IsRemote(path)
+	if isLocalIndex && source.IsRemote(found.Index.Files.Base) {
+		err = opts.prepareRemoteAccess()
+	}
+	if err == nil && mode != forStream { // a stream counts missing files itself
+		err = opts.skipLostFiles(found.Lost)
+	}
+	if split, ok := errors.AsType[*discover.SplitError](err); ok {
+		err = (*SplitError)(split)
+	}
+	return found, err
+}
+
+// skipLostFiles reports each missing file as one skipped row. It returns an error if more than o.SkipBad files are
+// missing.
+func (o *Options) skipLostFiles(lost []discover.Lost) error {
+	if len(lost) == 0 {
+		return nil
+	}
+	if len(lost) > o.SkipBad {
+		return fault.Optionf("shards: %w; to skip all missing files, set Options.SkipBad to at least %d", lost[0].Err, len(lost))
+	}
+	o.Warn(fmt.Sprintf("%v; rows with a missing file are skipped (%d in total)", lost[0].Err, len(lost)))
+	for _, f := range lost {
+		if o.Skipped != nil {
+			o.Skipped(format.Mark(f.Err, fault.ErrWarned))
+		}
+	}
+	return nil
+}
+
+// prepareRemoteAccess creates the cache directory and configures o.Context for reading remote files.
+func (o *Options) prepareRemoteAccess() error {
+	root, err := cachedir.Root(o.Cache)
+	if err == nil {
+		_ = cachedir.Create(root) // also tags the directory as a cache; any error is reported during decoding
+		o.Context = source.With(o.Context, root, o.Warn)
+	}
+	return err
+}
+
+// mapOrDecode memory-maps the dataset's files, or decodes them into the cache if they cannot be mapped. path is used
+// only in messages and metadata.
+func mapOrDecode(path string, found *discover.Found, opts Options) (mapped.Reader, error) {
+	names := found.Shards
+	if names == nil {
+		return cache.Open(opts.Context, path, found.Format, found.Files, opts.cacheOptionsFor(found))
+	}
+	if err := errors.Join(found.Manifests.CheckComplete(names)...); err != nil {
+		return nil, err
+	}
+	lost := lostShards(found)
+	present := slices.DeleteFunc(slices.Clone(names), func(name string) bool { _, ok := lost[name]; return ok })
+	local := mapped.Files{Names: present, Indexes: found.Manifests, Partial: true}
+	if opts.Whole {
+		local.Prepare = func(file *ipcfile.File) error {
+			index, _ := found.Manifests.ForFile(file.Name)
+			return arrow.KeepWhole(file, opts.readOptions().WholeColumns(), index != nil, opts.ImageNames)
+		}
+	}
+	t, err := mapped.Open(opts.Context, local, opts.readOptions())
+	if err == nil {
+		t.AllowCopy(opts.Context, cachedir.Rows{Cache: opts.Cache, Limit: opts.CacheSize, Source: cachedir.Absolute(path)})
+		rows, err := addDecodedColumns(t, path, lookUpFiles(found, present), opts)
+		if err != nil || len(lost) == 0 {
+			return rows, err
+		}
+		return newSparseReader(rows, names, lost), nil
+	}
+	if !errors.Is(err, ipcfile.ErrEncoding) || opts.Checksums {
+		return nil, err
+	}
+	// At least one file is compressed, or has types that cannot be read in place. Files with a checksum were written
+	// by this package, so in their case this indicates corruption.
+	if index, _ := found.Manifests.ForFile(names[0]); index != nil && index.Version == manifest.VersionPlain && !errors.Is(err, mapped.ErrMixedTypes) {
+		return nil, err
+	}
+	f, files, err := discover.DetectFormat(opts.Context, path, found.Files, opts.cacheOptions().Format)
+	if err != nil {
+		return nil, err
+	}
+	decoding := opts.cacheOptions()
+	decoding.Format.ImageNames = opts.ImageNames
+	return cache.Open(opts.Context, path, f, files, decoding)
+}
+
+// addDecodedColumns returns a reader that combines the memory-mapped columns of t with any remaining columns, which
+// it decodes from files. On error, it closes t.
+func addDecodedColumns(t *mapped.Table, path string, files []source.File, opts Options) (mapped.Reader, error) {
+	rest, ok := t.DecodedSelection()
+	if !ok {
+		return t, nil
+	}
+	decoding := opts.cacheOptions()
+	decoding.Format.ImageNames = opts.ImageNames
+	decoding.Read = mapped.Options{Selection: rest}
+	decoded, err := cache.Open(opts.Context, path, arrow.Format, files, decoding)
+	if err != nil {
+		return nil, errors.Join(err, t.Close())
+	}
+	joined, err := mapped.Join(t, decoded)
+	if err != nil {
+		return nil, errors.Join(err, joined.Close())
+	}
+	return joined, nil
+}
+
+// lookUpFiles returns the entry of found.Files for each of the given names, in the same order. An unknown name yields
+// a zero File.
+func lookUpFiles(found *discover.Found, names []string) []source.File {
+	byName := map[string]source.File{}
+	for _, f := range found.Files {
+		byName[f.Name] = f
+	}
+	files := make([]source.File, len(names))
+	for i, name := range names {
+		files[i] = byName[name]
+	}
+	return files
+}
+
+// lazyReader returns the *cache.Lazy that underlies rows. ok is false if no columns are decoded on demand.
+func lazyReader(rows mapped.Reader) (_ *cache.Lazy, ok bool) {
+	if joined, ok := rows.(*mapped.Joined); ok {
+		rows = joined.Decoded
+	}
+	lazy, ok := rows.(*cache.Lazy)
+	return lazy, ok
+}

@@ -1,0 +1,295 @@
+package storage_test
+
+import (
+	"fmt"
+	"os"
+	"path"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/shardfeed/shardfeed/internal/storage"
+	"github.com/shardfeed/shardfeed/internal/testsupport/long"
+	"github.com/shardfeed/shardfeed/internal/testsupport/testserver"
+)
+
+const testUUID = "01234567-0123-0123-0123-0123456789ab"
+
+// sparkPart returns a name that Spark would give to a data file.
+func sparkPart(task int, ext string) string {
+	return fmt.Sprintf("part-%05d-%s-c000%s", task, testUUID, ext)
+}
+
+// databricksPart returns a name that a Databricks job would give to a data file.
+func databricksPart(task, job int, ext string) string {
+	return fmt.Sprintf("part-%05d-tid-%d-%s-7-1-c000%s", task, job, testUUID, ext)
+}
+
+func deltaLog(actions ...string) map[string]string {
+	return map[string]string{"t/_delta_log/0.json": strings.Join(actions, "\n")}
+}
+
+func deltaAdd(name string) string { return fmt.Sprintf(`{"add": {"path": %q}}`, name) }
+
+func sinkBatch(names ...string) string {
+	text := "v1"
+	for _, name := range names {
+		text += fmt.Sprintf("\n{\"path\":\"file:///elsewhere/%s\",\"action\":\"add\"}", name)
+	}
+	return text
+}
+
+func TestLogIsFoundForAnyKindOfPath(t *testing.T) {
+	stale, live := sparkPart(0, ".parquet"), sparkPart(1, ".parquet")
+	const warning = `^/t/.*part-00000.*is read because it was named`
+	var cases []discoveryCase
+	for _, dir := range []string{"", "k=1/j=2/", "aB/"} {
+		files, log := "t/"+dir+stale+" t/"+dir+live, deltaLog(deltaAdd(dir+live))
+		cases = append(cases,
+			discoveryCase{files: files, texts: log, path: "t/" + dir + "{" + stale + "," + live + "}", rows: "0 1", message: warning},
+			discoveryCase{files: files, texts: log, path: "t/" + dir + "part-*", rows: "1"},
+			discoveryCase{files: files, texts: log, path: "t", rows: "1"},
+			discoveryCase{files: files, texts: log, path: "t/" + dir, rows: "1"},
+			discoveryCase{files: files, texts: log, path: "t/" + dir + "part-00000*", message: "has no current rows"},
+			discoveryCase{files: files, texts: log, path: "t/" + dir + stale, rows: "0", message: warning},
+			discoveryCase{files: files, texts: log, path: "t/" + dir + live, rows: "1"},
+			discoveryCase{files: files, texts: log, path: "t/" + dir + "part-*", split: "*", rows: "0 1"},
+		)
+	}
+	hudi := map[string]string{"t/.hoodie/100.commit": "{}", "t/.hoodie/200.commit": "{}"}
+	const twoVersions = "t/2026/eu/a_0-1-1_100.parquet t/2026/eu/a_0-2-2_200.parquet"
+	iceberg := map[string]string{"t/metadata/v1.metadata.json": `{"current-snapshot-id": 7, "snapshots": [{"snapshot-id": 7, "summary": {"total-data-files": "1"}}]}`}
+	checkDiscoveryCases(t, append(cases, []discoveryCase{
+		{files: twoVersions, texts: hudi, path: "t/2026/eu", message: "Hudi.*several versions"},
+		{files: twoVersions, texts: hudi, path: "t/2026/**/*.parquet", message: "Hudi.*several versions.*list them in braces$"},
+		{files: twoVersions, texts: hudi, path: "t/2026/eu/a_0-2-2_200.parquet", rows: "1"},
+		{files: "t/eu/a_0-1-1_050.parquet", texts: hudi, path: "t/eu", rows: "0"}, // the commit has been archived
+		{files: "t/data/a_0-1-1_300.parquet", texts: hudi, path: "t/data", message: "Hudi.*no commit"},
+		{files: "t/eu/a_0-1-1_100.parquet", texts: hudi, path: "t/eu", rows: "0"},
+		{files: "t/data/01/" + stale + " t/data/10/" + live, texts: iceberg, path: "t/data/01", message: "Iceberg"},
+		{ // the second table is the damaged one
+			files: "s/" + live + " t/" + stale, path: "{s/" + live + ",t/" + stale + "}", rows: "0 1", message: warning,
+			texts: map[string]string{"s/_delta_log/0.json": deltaAdd(live), "t/_delta_log/0.json": "{}"},
+		},
+	}...))
+}
+
+func TestLogIsFoundAboveTheWorkingDirectory(t *testing.T) {
+	live := "k=1/" + sparkPart(1, ".parquet")
+	root := discoveryCase{files: "t/k=1/" + sparkPart(0, ".parquet") + " t/" + live, texts: deltaLog(deltaAdd(live))}.createDatasets(t)[0]
+	t.Chdir(root + "/t/k=1")
+	for _, name := range []string{".", "*.parquet", path.Base(live)} {
+		if rows, err := readFirstColumn(t, name, storage.Options{Cache: t.TempDir()}); rows != "1" || err != nil {
+			t.Errorf("%s gives the rows %q and the error %v, want row 1", name, rows, err)
+		}
+	}
+	if err := os.Rename(path.Base(live), "../elsewhere"); err != nil {
+		t.Fatal(err)
+	}
+	if rows, err := readFirstColumn(t, ".", storage.Options{Cache: t.TempDir()}); err == nil {
+		t.Errorf("without the live file, the rows are %q, want an error", rows)
+	}
+}
+
+func TestDeltaLogFiltersBeforeSplitsAreInferred(t *testing.T) {
+	const files = "t/split=train/a.parquet t/split=test/b.parquet t/split=train/c.parquet"
+	train, both := deltaLog(deltaAdd("split=train/a.parquet")), deltaLog(deltaAdd("split=train/a.parquet"), deltaAdd("split=test/b.parquet"))
+	lacksTest := deltaLog(deltaAdd("split=train/a.parquet"), deltaAdd("split=test/b.parquet"), deltaAdd("split=test/gone.parquet"))
+	converted := deltaLog(deltaAdd("a.parquet"), deltaAdd("b.parquet"))
+	converted["t/_spark_metadata/0"] = sinkBatch("a.parquet")
+	fromHive := deltaLog(deltaAdd("000001_0"))
+	fromHive["t/000000_0"], fromHive["t/000001_0"] = encodeParquet(t, struct{ N int64 }{6}), encodeParquet(t, struct{ N int64 }{7})
+	nested := deltaLog(deltaAdd("a.parquet"))
+	nested["t/inner/_delta_log/0.json"] = deltaAdd("b.parquet")
+	checkDiscoveryCases(t, []discoveryCase{
+		{files: files, texts: train, path: "t", rows: "0"},
+		{files: files, texts: both, path: "t", split: "train", rows: "0"},
+		{files: files, texts: lacksTest, path: "t", split: "train", rows: "0"},
+		{files: files, texts: lacksTest, path: "t/split=train/*.parquet", rows: "0"},
+		{files: files, texts: lacksTest, path: "t", split: "test", message: "missing.*gone.parquet.*list them in braces$"},
+		{files: files, texts: lacksTest, path: "t/split=test/*.parquet", message: "missing.*gone.parquet"},
+		{files: files, texts: lacksTest, path: "t/split=test/b*", rows: "1"},
+		{files: files, texts: lacksTest, path: "t/split=test/b.parquet", rows: "1"},
+		{files: "t/a.parquet t/_change_data/b.parquet", texts: deltaLog(deltaAdd("a.parquet")), path: "t", rows: "0"},
+		{texts: fromHive, path: "t", rows: "7"},
+		{files: "t/a.parquet t/b.parquet", texts: converted, path: "t", rows: "0 1"},
+		{files: "t/a.parquet t/inner/b.parquet t/inner/c.parquet", texts: nested, path: "t", rows: "0 1"},
+	})
+}
+
+// A log that is incomplete must not make live files look outdated.
+func TestIncompleteLogsAreRefused(t *testing.T) {
+	type file struct {
+		Path string `parquet:"path"`
+	}
+	type action struct {
+		Add     *file `parquet:"add"`
+		Sidecar *file `parquet:"sidecar"`
+	}
+	const files, first, second = "a.parquet b.parquet c.parquet", "_delta_log/9.checkpoint.1.2.parquet", "_delta_log/9.checkpoint.2.2.parquet"
+	a, b := encodeParquet(t, action{Add: &file{"a.parquet"}}), encodeParquet(t, action{Add: &file{"b.parquet"}})
+	sidecar := encodeParquet(t, action{Sidecar: &file{"x.parquet"}})
+	checkDiscoveryCases(t, []discoveryCase{
+		{files: files, texts: map[string]string{first: a, second: b}, rows: "0 1"},
+		{files: files, texts: map[string]string{first: a}, message: "missing version 0"},
+		{files: files, texts: map[string]string{"_delta_log/9.checkpoint.parquet": sidecar}, message: "V2 checkpoint"},
+		{files: files, texts: map[string]string{"_delta_log/0.json": deltaAdd("a.parquet"), "_delta_log/1.json": ""}, message: "1.json is empty"},
+		{files: files, texts: map[string]string{"_delta_log/0.json": deltaAdd("s3://other/a.parquet")}, path: "*.parquet", message: "shallow clone"},
+		{files: files, texts: map[string]string{"_spark_metadata/1": sinkBatch("a.parquet")}, message: "missing batch 0"},
+		{files: files, texts: map[string]string{"_spark_metadata/0": sinkBatch("a.parquet"), "_spark_metadata/1": ""}, message: "version"},
+	})
+}
+
+func TestSnapshotIgnoresLaterCommits(t *testing.T) {
+	for _, name := range []string{"t", "t/k=1", "t/k=1/*.parquet"} {
+		c := discoveryCase{files: "t/k=1/a.parquet t/k=1/b.parquet t/k=1/c.parquet", texts: deltaLog(deltaAdd("k=1/b.parquet"))}
+		root := c.createDatasets(t)[0]
+		opts := storage.Options{Cache: t.TempDir(), Warn: func(message string) { t.Error(message) }}
+		earlier := opts
+		earlier.Snapshot = mustOpen(t, root+"/"+name, opts).Snapshot()
+		commit := `{"remove": {"path": "k=1/b.parquet"}}` + deltaAdd("k=1/c.parquet")
+		if err := os.WriteFile(root+"/t/_delta_log/1.json", []byte(commit), 0o666); err != nil {
+			t.Fatal(err)
+		}
+		for want, opts := range map[string]storage.Options{"1": earlier, "2": opts} {
+			if rows, err := readFirstColumn(t, root+"/"+name, opts); rows != want || err != nil {
+				t.Errorf("%s gives the rows %q and the error %v, want row %s", name, rows, err, want)
+			}
+		}
+	}
+}
+
+func TestDeltaRefusalsNameTheirCause(t *testing.T) {
+	data, vector := sparkPart(0, ".parquet"), "t/deletion_vector_"+testUUID+".bin"
+	withVector := deltaLog(fmt.Sprintf(`{"add": {"path": %q, "deletionVector": {}}}`, data))
+	expired := map[string]string{"t/_delta_log/20.json": deltaAdd(data), "t/_delta_log/20.checkpoint." + testUUID + ".json": "{}"}
+	files := "t/" + data + " " + vector
+	checkDiscoveryCases(t, []discoveryCase{
+		{files: files, texts: withVector, path: "t", message: "has a deletion vector"},
+		{files: files, texts: withVector, path: "{t/" + data + "," + vector + "}", rows: "0"},
+		{files: files, texts: withVector, path: "t/*.parquet", message: "has a deletion vector.*list them in braces$"},
+		{files: files, texts: deltaLog(deltaAdd(data)), path: "t", rows: "0"},
+		{files: "t/" + data, texts: expired, path: "t", message: "V2 checkpoint"},
+	})
+}
+
+func TestPaimonTableIsRefused(t *testing.T) {
+	log := map[string]string{"snapshot/snapshot-1": "{}", "snapshot/LATEST": "1", "schema/schema-0": "{}", "manifest/manifest-list-1": "Obj"}
+	const data = "k=1/bucket-0/data-" + testUUID + "-0.parquet"
+	checkDiscoveryCases(t, []discoveryCase{
+		{files: data, texts: log, message: "Paimon"},
+		{files: data, texts: log, path: "k=1", message: "Paimon"},
+		{files: data, texts: log, path: "**/*.parquet", message: "Paimon"},
+		{files: data, texts: log, path: data, rows: "0"},
+		{files: data, texts: log, split: "*", rows: "0"},
+		{files: "a.csv snapshot/b.csv", rows: "0 1"},
+	})
+}
+
+// staleOutputs returns directories in which file 0 is outdated, and the files 1 and 2 count.
+func staleOutputs(dir, ext string) map[string]discoveryCase {
+	a, b, c := dir+sparkPart(0, ext), dir+sparkPart(1, ext), dir+sparkPart(2, ext)
+	old, retried := databricksPart(0, 41, ext), databricksPart(0, 92, ext)
+	kept := []any{databricksPart(1, 92, ext), databricksPart(2, 92, ext)}
+	databricks := func(stale string, markers map[string]string) discoveryCase {
+		texts := map[string]string{dir + "_started_92": "", dir + "_committed_92": fmt.Sprintf(`{"added":[%q,%q],"removed":[]}`, kept...)}
+		for name, text := range markers {
+			texts[dir+name] = text
+		}
+		return discoveryCase{files: fmt.Sprint(dir, stale, " ", dir, kept[0], " ", dir, kept[1]), texts: texts}
+	}
+	return map[string]discoveryCase{
+		"restarted sink": {files: a + " " + b + " " + c, texts: map[string]string{"_spark_metadata/0": sinkBatch(b), "_spark_metadata/1": sinkBatch(c)}},
+		"compacted sink": {files: a + " " + b + " " + c, texts: map[string]string{
+			"_spark_metadata/8": sinkBatch(a), "_spark_metadata/9.compact": sinkBatch(b), "_spark_metadata/10": sinkBatch(c),
+		}},
+		"failed job":    databricks(old, map[string]string{"_started_41": ""}),
+		"repeated task": databricks(retried, nil),
+		"overwrite": databricks(old, map[string]string{
+			"_committed_41": fmt.Sprintf(`{"added":[%q]}`, old), "_committed_vacuum7": fmt.Sprintf(`{"removed":[%q]}`, old),
+		}),
+	}
+}
+
+func TestStaleSparkFilesAreSkipped(t *testing.T) {
+	for dir, ext := range map[string]string{"": ".parquet", "k=1/": ".csv"} {
+		for name, c := range staleOutputs(dir, ext) {
+			t.Run(name+ext, func(t *testing.T) {
+				named := c
+				named.path, named.rows, named.message = "{"+strings.ReplaceAll(c.files, " ", ",")+"}", "0 1 2", "because it was named"
+				cases := []discoveryCase{named}
+				c.rows = "1 2"
+				for _, c.path = range []string{"", dir + "*" + ext} {
+					cases = append(cases, c)
+				}
+				checkDiscoveryCases(t, cases)
+			})
+		}
+	}
+}
+
+func TestSparkOutputWithoutStaleFiles(t *testing.T) {
+	a, b := sparkPart(0, ".csv"), sparkPart(1, ".csv")
+	checkDiscoveryCases(t, []discoveryCase{
+		{files: a + " " + b, rows: "0 1"},
+		{files: databricksPart(0, 41, ".csv") + " " + databricksPart(0, 92, ".csv"), rows: "0 1"}, // the markers have expired
+		{files: a, texts: map[string]string{"_spark_metadata/0": sinkBatch(a, b)}, message: "files that are missing"},
+		{
+			files: databricksPart(0, 7, ".csv") + " " + databricksPart(1, 7, ".csv"), message: "files that are missing.*part-00002",
+			texts: map[string]string{"_committed_7": fmt.Sprintf(`{"added":[%q,%q]}`, databricksPart(0, 7, ".csv"), databricksPart(2, 7, ".csv"))},
+		},
+		{files: a, texts: map[string]string{"_spark_metadata/0": sinkBatch(a, b)}, path: a, rows: "0"},
+	})
+}
+
+func TestStreamAndIndexSkipStaleFiles(t *testing.T) {
+	root := staleOutputs("", ".parquet")["failed job"].createDatasets(t)[0]
+	opts := storage.Options{Cache: t.TempDir(), Warn: func(message string) { t.Error(message) }}
+	index := filepath.Join(t.TempDir(), "data.index")
+	if _, err := storage.WriteIndex(root, index, storage.IndexOptions{Options: opts}); err != nil {
+		t.Fatal(err)
+	}
+	if rows, err := readFirstColumn(t, index, opts); rows != "1 2" || err != nil {
+		t.Errorf("the index gives the rows %q and the error %v, want 1 2", rows, err)
+	}
+	stream, err := storage.OpenStream(root, opts)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer stream.Close()
+	if files := stream.Files(); len(files) != 2 {
+		t.Errorf("the stream has the files %v, want 2 files", files)
+	}
+}
+
+func TestLookingForLogsCostsNoRequestPerFile(t *testing.T) {
+	long.Test(t)
+	for layout, nameOf := range map[string]func(i int) string{
+		"one directory":     func(i int) string { return sparkPart(i, ".parquet") },
+		"partitions":        func(i int) string { return fmt.Sprintf("k=%03d/%s", i, sparkPart(0, ".parquet")) },
+		"plain directories": func(i int) string { return fmt.Sprintf("d%03d/%s", i, sparkPart(0, ".parquet")) },
+		"Databricks, plain": func(i int) string { return fmt.Sprintf("d%03d/%s", i, databricksPart(0, 7, ".parquet")) },
+		"Databricks":        func(i int) string { return fmt.Sprintf("k=%03d/%s", i, databricksPart(0, 7, ".parquet")) },
+	} {
+		const files = 100
+		bucket, content := &testserver.Bucket{PageSize: 1000}, encodeParquet(t, struct{ N int64 }{1})
+		server := testserver.StartS3(t, bucket)
+		var names []string
+		for i := range files {
+			names = append(names, nameOf(i))
+			bucket.Put("t/"+nameOf(i), []byte(content))
+			bucket.Put("t/"+path.Join(path.Dir(nameOf(i)), "_committed_7"), []byte("{}"))
+		}
+		requests := func(split string) int {
+			before := len(server.Requests(""))
+			if _, err := storage.List("s3://"+bucket.Name+"/t/{"+strings.Join(names, ",")+"}", storage.Options{Split: split, Cache: t.TempDir()}); err != nil {
+				t.Fatal(err)
+			}
+			return len(server.Requests("")) - before
+		}
+		extra := requests("") - requests("*")
+		if extra <= 0 || extra > 32 {
+			t.Errorf("%s: the checks take %d requests for %d files", layout, extra, files)
+		}
+	}
+}

@@ -1,0 +1,160 @@
+package storage
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+
+	"github.com/shardfeed/shardfeed/internal/base/fault"
+	"github.com/shardfeed/shardfeed/internal/remote/redact"
+	"github.com/shardfeed/shardfeed/internal/storage/discover"
+	"github.com/shardfeed/shardfeed/internal/storage/format"
+	"github.com/shardfeed/shardfeed/internal/storage/ipcfile"
+	"github.com/shardfeed/shardfeed/internal/storage/scan"
+)
+
+// typeComparison compares the column types of a held-out split with those of its training split.
+type typeComparison struct {
+	path    string // of the held-out split, for messages
+	isCSV   bool
+	mayFail bool                     // see trainingSplit.isSameTable
+	trained map[string]format.Column // the training split's types of the columns that are compared
+}
+
+// inheritTypes gives the columns of the held-out split at path the wider types of train, which preview describes. It
+// returns an error if a selected column cannot be converted. An index stores that error with the column instead.
+func (o *Options) inheritTypes(path string, found *discover.Found, train trainingSplit, preview scan.Preview, mode openMode) error {
+	maxFiles := 1 // a stream takes its types from the first file, and a table compares its final types again
+	if mode == forIndex {
+		maxFiles = maxPreviewFiles
+	}
+	own, err := previewFiles(path, found, *o, maxFiles, nil)
+	if err == nil && own.Types == nil && maxFiles < len(found.Files) { // the first file has no rows
+		own, err = previewFiles(path, found, *o, maxPreviewFiles, nil)
+	}
+	if err != nil { // invalid data is reported when the split is read
+		fault.WarnIfUnchecked(o.Warn, "whether the splits have the same column types", err)
+		return nil
+	}
+	c := &typeComparison{path: redact.Path(path), trained: map[string]format.Column{}}
+	c.isCSV = found.Format != nil && found.Format.Takes&format.TakesCSV != 0
+	c.mayFail = train.isSameTable(columnNames(own.Types), columnNames(preview.Types))
+	wanted := o.cacheOptions().FormatOptions(&format.Format{}).Wanted
+	for _, column := range preview.Types {
+		_, isCategorical := o.Categories[column.Name]
+		isEmpty := train.found.Format != nil && train.found.Format.Uncounted && !preview.Filled[column.Name]
+		if isCategorical || o.Types[column.Name] == "category" {
+			if err := c.checkCategoryUnit(column, own.Types); err != nil {
+				return err
+			}
+		}
+		if wanted.Has(column.Name) && o.Types[column.Name] == "" && !isCategorical && !isEmpty {
+			c.trained[column.Name] = column
+		}
+	}
+	// A column without values has an arbitrary type. Values are read only for the columns whose types differ.
+	if differences := c.compare(own.Types); len(differences) > 0 {
+		names := slices.Sorted(maps.Keys(differences))
+		trainedValues, trainErr := previewFiles(train.path, train.found, train.opts, maxPreviewFiles, names)
+		ownValues, err := previewFiles(path, found, *o, maxPreviewFiles, names)
+		if err = cmp.Or(trainErr, err); err != nil {
+			fault.WarnIfUnchecked(o.Warn, "whether the splits have the same column types", err)
+			return nil
+		}
+		for name, widening := range differences {
+			isEmptyInTraining := widening.Unit == 0 && !trainedValues.Filled[name]
+			if isEmptyInTraining || widening.Fault != "" && !ownValues.Filled[name] {
+				delete(c.trained, name)
+			}
+		}
+	}
+	o.inherited.types = c
+	if mode == forTable && found.Shards == nil { // openReader compares the types that result from decoding all files
+		return nil
+	}
+	_, err = o.widenTypes(own.Types, mode)
+	return err
+}
+
+// checkCategoryUnit returns an error if trained, a categorical column of times, has another unit among the held-out
+// split's types. The name of such a category is a count of the file's unit, so one instant would get two codes.
+func (c *typeComparison) checkCategoryUnit(trained format.Column, types []format.Column) error {
+	i := slices.IndexFunc(types, func(own format.Column) bool { return own.Name == trained.Name && own.Unit != 0 })
+	if i < 0 || trained.Unit == 0 || trained.Unit == types[i].Unit || !c.mayFail {
+		return nil
+	}
+	return fault.Optionf("shards: %s: column %q has the type %v, but %v in the first files of the training split, so one time "+
+		"would get two categories; write it with the same time unit in all splits", c.path, trained.Name, types[i], trained)
+}
+
+// widenTypes adds the conversions that a held-out split with the given types needs to o.inherited, and reports whether
+// there are any new ones.
+func (o *Options) widenTypes(types []format.Column, mode openMode) (hasChanged bool, err error) {
+	c := o.inherited.types
+	if c == nil {
+		return false, nil
+	}
+	differences := c.compare(types)
+	for _, name := range slices.Sorted(maps.Keys(differences)) {
+		widening := differences[name]
+		// Individual rows contain times as values with their own units.
+		if isTime := c.trained[name].Unit != 0; isTime && o.Whole && len(o.Matrices) == 0 {
+			continue
+		}
+		if widening.Fault != "" && mode != forIndex {
+			return false, fault.Optionf("shards: %s", widening.Fault)
+		}
+		if o.inherited.widenings == nil {
+			o.inherited.widenings = format.Widenings{}
+		}
+		o.inherited.widenings[name], hasChanged = widening, true
+		if widening.Fault == "" {
+			format.NoteCorrection(o.Context, "a column now has the type or time unit that it has in the training split")
+		}
+		delete(c.trained, name)
+	}
+	return hasChanged, nil
+}
+
+// compare returns a conversion or an error message for each of types that disagrees with the training split.
+func (c *typeComparison) compare(types []format.Column) format.Widenings {
+	differences := format.Widenings{}
+	for _, own := range types {
+		trained, ok := c.trained[own.Name]
+		if !ok || own.Fault != "" || trained.Fault != "" {
+			continue
+		}
+		if widening := c.compareColumn(own, trained); widening != (format.Widening{}) && (c.mayFail || widening.Fault == "") {
+			differences[own.Name] = widening
+		}
+	}
+	return differences
+}
+
+func (c *typeComparison) compareColumn(own, trained format.Column) format.Widening {
+	isNumber := func(column format.Column) bool {
+		isNumeric := column.Kind == ipcfile.Number || c.isCSV && column.Kind == ipcfile.Bool
+		return isNumeric && len(column.Shape) == 0 && column.Unit == 0
+	}
+	advice := "write it with the same type in all splits"
+	switch {
+	case own.Unit != 0 && trained.Unit != 0 && own.Unit > trained.Unit:
+		return format.Widening{Unit: trained.Unit}
+	case own.Unit != 0 && own.Unit < trained.Unit:
+		advice = "write it with the same time unit in all splits"
+	case trained.Kind == ipcfile.Text && isNumber(own):
+		if c.isCSV || own.HasPlainIntegers() {
+			return format.Widening{Text: true}
+		}
+	case own.Kind == ipcfile.Text && isNumber(trained):
+		if c.isCSV {
+			advice = "to read it as text, as IDs with leading zeros require, set its type to string in Options.Types for all splits; " +
+				"if the text marks missing values, list it in the csv setting na_values"
+		}
+	default:
+		return format.Widening{}
+	}
+	const text = "%s: column %q has the type %v, but %v in the first files of the training split; %s; to skip the column, omit it from Options.Columns"
+	return format.Widening{Fault: fmt.Sprintf(text, c.path, own.Name, own, trained, advice)}
+}
