@@ -22,7 +22,7 @@ func (p *plan) testWindows() {
 	// Windows doesn't report how long a thread has waited for a core, so this test needs an idle machine there.
 	const adviceTest = "TestBottleneckAdviceForCPUBoundWorkers"
 	p.addAfterBuild(uncachedGoTest("wine-tests", test+"-skip "+adviceTest+" ./...", goInputs("./...")).nightlyOnly())
-	advice := uncachedGoTest("wine-advice", test+"-run "+adviceTest+" ./pipeline", goInputs("./pipeline"))
+	advice := uncachedGoTest("wine-advice", test+"-run "+adviceTest+" ./internal/engine", goInputs("./internal/engine"))
 	p.addAfterBuild(advice.nightlyOnly().withPhase(phaseSerialLast))
 	// Wine has no Go toolchain to download MNIST with, so the program looks in Linux's module cache.
 	train := prefix + forWindows + `GOMODCACHE="$(go env GOMODCACHE)" go run` + underWine + "./cmd/shardfeed train" + accuracyCheck

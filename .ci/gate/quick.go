@@ -9,7 +9,7 @@ import (
 
 // The Go packages and Python test files that --quick always tests, regardless of which files changed.
 var (
-	corePackages = []string{"./internal/lint", "./batch", "./loader", "./sampler", "./pipeline"}
+	corePackages = []string{"./internal/lint", "./batch", "./loader", "./sampler", "./pipeline", "./internal/engine"}
 	coreTests    = []string{
 		"test_loader.py", "test_write.py", "dataloader/test_dataloader.py", "stream/test_stream.py",
 		"package/test_packages.py", "package/test_typing.py",
@@ -41,7 +41,7 @@ var testDirsByPackage = map[string][]string{
 }
 
 // alsoTestedBy maps a Go package to a second package that contains many of its tests.
-var alsoTestedBy = map[string]string{"batch": "./pipeline/internal/structtest"}
+var alsoTestedBy = map[string]string{"batch": "./pipeline/internal/structtest", "internal/storage": "./shards", "shards": "./internal/storage"}
 
 // sourceTreeEnv is a command prefix that makes the Python tests use shardfeed from the source tree, so that it need
 // not be installed.

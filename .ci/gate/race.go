@@ -7,17 +7,17 @@ import (
 )
 
 var (
-	// coreRacePackages matches the packages that are tested with the race detector on every change. Package pipeline
-	// is handled separately: see pipelineRaceTests.
-	coreRacePackages = regexp.MustCompile(`^\./(batch|loader|pinned|internal/engine|internal/(base|waiting)|cmd/shardfeed/internal/feed)(/|$)`)
+	// coreRacePackages matches the packages that are tested with the race detector on every change. Package engine
+	// is handled separately: see engineRaceTests.
+	coreRacePackages = regexp.MustCompile(`^\./(batch|loader|pinned|pipeline/internal|internal/engine/\w+|internal/(base|waiting)|cmd/shardfeed/internal/feed)(/|$)`)
 	// timingSensitivePackages matches the packages whose tests have wall-clock deadlines, which are hard to meet
 	// under the race detector.
 	timingSensitivePackages = regexp.MustCompile(`/(bench|cmd/shardfeed|internal/storage/source(/.*)?|trainer/ranks/.*)$`)
 )
 
-// pipelineRaceTests matches the concurrency tests of package pipeline. Its remaining tests check sampling orders,
+// engineRaceTests matches the concurrency tests of package engine. Its remaining tests check sampling orders,
 // counts and advice messages, and take four times as long under the race detector.
-const pipelineRaceTests = `Parallel|Cancel|Contract|Workers|Stages|Close|Break|StreamResumesWithAnyBatchSize|LostShardIsReplaced`
+const engineRaceTests = `Parallel|Cancel|Contract|Workers|Stages|Close|Break|StreamResumesWithAnyBatchSize|LostShardIsReplaced`
 
 // withCgo is a prefix for a command that needs cgo.
 const withCgo = ".ci/with-cgo "
@@ -39,8 +39,8 @@ func (p *plan) testConcurrentPackages() {
 	}
 	if p.canDetectRaces() {
 		p.addAfterBuild(p.raceStep("race", phaseParallel, "", core))
-		p.addAfterBuild(p.raceStep("race-pipeline", phaseParallel, " -run "+shellQuote(pipelineRaceTests), []string{"./pipeline"}))
-		// When they share a slow machine with other steps, the pipeline and shards tests exceed the default timeout
+		p.addAfterBuild(p.raceStep("race-engine", phaseParallel, " -run "+shellQuote(engineRaceTests), []string{"./internal/engine"}))
+		// When they share a slow machine with other steps, the engine and storage tests exceed the default timeout
 		// of 10 minutes.
 		p.addAfterBuild(p.raceStep("race-others", phaseParallel, " -timeout 30m", relaxed).nightlyOnly())
 		p.addAfterBuild(p.raceStep("race-timed", phaseSerialLast, "", timed).nightlyOnly())
@@ -51,8 +51,8 @@ func (p *plan) testConcurrentPackages() {
 // imports.
 func (p goPackage) isConcurrent() bool {
 	name := packageDir(p.ImportPath)
-	if name == "./cmd/shardfeed" {
-		return true // its tests exercise the goroutines of all other packages
+	if slices.Contains([]string{"./cmd/shardfeed", "./pipeline", "./shards"}, name) {
+		return true // their tests exercise the goroutines of the packages that they call
 	}
 	if strings.HasPrefix(name, "./internal/storage/source/") {
 		return true // the object store tests exercise the goroutines of package source

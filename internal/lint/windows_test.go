@@ -19,12 +19,12 @@ var windowsRules = []struct {
 	advice     string
 }{
 	{
-		regexp.MustCompile(`^(shards|pipeline|internal/files/(cachedir|owned))(/|$)`),
+		regexp.MustCompile(`^(shards|pipeline|internal/(storage|engine)|internal/files/(cachedir|owned))(/|$)`),
 		regexp.MustCompile(`filepath\.(Abs|Clean|Dir|FromSlash|Join|Rel|Separator)\b`),
 		"it puts backslashes into names, which changes labels and the order of rows; use package slashpath",
 	},
 	{
-		regexp.MustCompile(`^(shards|pipeline|trainer|cmd|internal/files/(atomicdir|cachedir|owned))(/|$)`),
+		regexp.MustCompile(`^(shards|pipeline|trainer|cmd|internal/(storage|engine)|internal/files/(atomicdir|cachedir|owned))(/|$)`),
 		regexp.MustCompile(`os\.Rename\b`),
 		"it fails while another program briefly has the file open; use disk.Rename",
 	},
