@@ -1,4 +1,4 @@
-// Package compat tests that programs and files made for the released versions keep working.
+// Package compat tests that documented programs, and the files that the releases stored, keep working.
 //
 // The tests use public interfaces only. The releases wrote the files in testdata: see
 // testdata/record. If a test fails, change the code, not the files. README.md has the exception for wrong results.
@@ -15,6 +15,11 @@ import (
 	"github.com/shardfeed/shardfeed/internal/testsupport/long"
 	"github.com/shardfeed/shardfeed/internal/testsupport/testcache"
 	_ "github.com/shardfeed/shardfeed/internal/testsupport/testenv"
+)
+
+const (
+	module = "github.com/shardfeed/shardfeed/"
+	root   = "../../"
 )
 
 func TestMain(m *testing.M) { testcache.Run(m) }
@@ -41,11 +46,8 @@ var (
 
 	releases = []release{first, second, third, fourth, fifth, sixth, seventh, eighth, ninth, tenth, eleventh, twelfth, thirteenth}
 
-	// partialBaselines lists the releases whose fixtures cover at most their API and the formats that they introduced.
+	// partialBaselines lists the releases whose fixtures cover only the formats that they introduced.
 	partialBaselines = []release{eighth, ninth, tenth, eleventh, twelfth, thirteenth}
-
-	// apiBaselines lists the releases that recorded their API, flags and programs.
-	apiBaselines = releases[:slices.Index(releases, thirteenth)]
 )
 
 // forReleasesSince runs test as a subtest for the release oldest, and for every later release that has a complete set

@@ -12,7 +12,6 @@ import (
 	"testing"
 
 	"github.com/shardfeed/shardfeed/batch"
-	"github.com/shardfeed/shardfeed/internal/rows/fingerprint"
 	"github.com/shardfeed/shardfeed/pipeline"
 	"github.com/shardfeed/shardfeed/sampler"
 	"github.com/shardfeed/shardfeed/shards"
@@ -184,7 +183,7 @@ func testDatasetsResumeFromOldState(t *testing.T, r release, cases []datasetCase
 		check(t, json.Unmarshal([]byte(text), &saved))
 		for _, place := range [][2]int{{0, 1}, {1, 2}} {
 			p := open(cases[i], place[0], place[1], false)
-			if hasFingerprint := fingerprint.Trim(saved.Order) != saved.Order; cases[i].isCorrected && !hasFingerprint {
+			if hasFingerprint := strings.HasPrefix(saved.Order, "files/"); cases[i].isCorrected && !hasFingerprint {
 				if _, _, err := p.Resume(saved); err == nil || !strings.Contains(err.Error(), "v0.12.0 or earlier") {
 					t.Errorf("%s: Resume = %v, want an error about the corrected rows", cases[i].name, err)
 				}

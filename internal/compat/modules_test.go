@@ -34,12 +34,12 @@ func TestNestedModulesRequireReleasedVersion(t *testing.T) {
 				t.Fatalf("go.mod requires no commit of shardfeed, and a clone may have no tags: %s", howToRequire)
 			}
 			version, time, commit := found[1], found[2], found[3]
-			i := slices.IndexFunc(apiBaselines, func(r release) bool { return strings.HasPrefix(commit, r.commit) })
+			i := slices.IndexFunc(requiredReleases, func(r release) bool { return strings.HasPrefix(commit, r.commit) })
 			if i < 0 {
-				t.Fatalf("go.mod requires %s, which is no release with a recorded API: %s", commit, howToRequire)
+				t.Fatalf("go.mod requires %s, which is not in requiredReleases: %s", commit, howToRequire)
 			}
 			checkCommitTime(t, commit, time)
-			checkUsesOnlyReleasedAPI(t, folder, apiBaselines[i])
+			checkUsesOnlyReleasedAPI(t, folder, requiredReleases[i])
 			if !strings.HasPrefix(folder, "examples/") {
 				return
 			}
@@ -86,7 +86,7 @@ func checkUsesOnlyReleasedAPI(t *testing.T, folder string, r release) {
 	// Imports from other modules always fail here, so report only missing shardfeed packages, identifiers, fields and
 	// methods.
 	lacks := regexp.MustCompile(`undefined: \w+\.|undefined \(|unknown field|could not import ` + regexp.QuoteMeta(module))
-	config := types.Config{Importer: releaseImporter(readAPI(t, r.path("api-default.zip"))), Error: func(err error) {
+	config := types.Config{Importer: releaseImporter(readExports(t, r)), Error: func(err error) {
 		if lacks.MatchString(err.Error()) {
 			t.Errorf("with the release %s: %v: require a later one: %s", r.commit, err, howToRequire)
 		}

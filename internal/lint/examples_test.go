@@ -7,10 +7,6 @@ import (
 	"testing"
 )
 
-// plumbingMark starts the deprecation notice that makes pkg.go.dev collapse an API meant only for internal use.
-// .ci/staticcheck searches for the same text.
-const plumbingMark = "\n\nDeprecated: This is shardfeed's own plumbing."
-
 func TestPublicPackagesHaveAnExample(t *testing.T) {
 	all := parseSources(t)
 	examples := map[string][]string{}
@@ -23,7 +19,7 @@ func TestPublicPackagesHaveAnExample(t *testing.T) {
 	}
 	for _, s := range all {
 		public := !s.test && s.Name.Name != "main" && !slices.Contains(strings.Split(s.pkg, "/"), "internal")
-		if public && s.Doc != nil && !strings.Contains(s.Doc.Text(), plumbingMark) && len(examples[s.pkg]) == 0 {
+		if public && s.Doc != nil && len(examples[s.pkg]) == 0 {
 			t.Errorf("package %s has no Example <- show what a user does first, in example_test.go", s.pkg)
 		}
 	}

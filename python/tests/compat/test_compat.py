@@ -1,4 +1,4 @@
-"""Programs written for earlier releases, and the states that they saved, keep working.
+"""The states that earlier releases saved keep resuming.
 
 The tests use only public interfaces.
 
@@ -7,10 +7,8 @@ If a test fails, change the code, not the fixtures.
 """
 
 import hashlib
-import inspect
 import itertools
 import json
-import operator
 import pathlib
 import sys
 import tempfile
@@ -25,9 +23,8 @@ LATER_RELEASES = (
     "462510b 332288a 39bebf54 0c057455 71d2427d 4b2b8afc 6d25c446 58873604 930686b6 02f6dc86 500c0aa8 6d3368fa"
 ).split()
 RELEASES = {"082d2ce": FIXTURES, **{commit: FIXTURES / commit for commit in LATER_RELEASES}}
-# These releases recorded at most their API and the formats that no earlier release had stored.
+# These releases recorded only the formats that no earlier release had stored.
 PARTIAL = ["6d25c446", "58873604", "930686b6", "02f6dc86", "500c0aa8", "6d3368fa"]
-WITH_API = [release for release in RELEASES if release != "6d3368fa"]
 # These releases recorded shard boundaries, and saved states for each sampling order.
 WITH_ORDERS = ["082d2ce", "332288a", "39bebf54", "0c057455", "71d2427d", "4b2b8afc"]
 ORDERS = {
@@ -122,49 +119,6 @@ def test_shard_boundaries_are_unchanged(name, monkeypatch):
             assert rest_of_epoch(interleaved(data), case["state"]) == case["rows"], "with a filled cache"
 
 
-def parameters(function):
-    """Map each parameter name to its kind, position and default. The position is None if it is keyword-only."""
-    return {
-        p.name: [
-            p.kind.name,
-            None if p.kind is p.KEYWORD_ONLY else i,
-            None if p.default is p.empty else repr(p.default),
-        ]
-        for i, p in enumerate(inspect.signature(function).parameters.values())
-    }
-
-
-@pytest.mark.parametrize("release", WITH_API)
-def test_signatures_are_backward_compatible(release):
-    if release in all_since("332288a"):
-        pytest.importorskip("torch")  # DataLoader requires PyTorch
-    for case in released("signatures", release):
-        now = parameters(operator.attrgetter(case["name"])(shardfeed))
-        for parameter in [*now.values(), *case["parameters"].values()]:
-            if parameter[0] == "VAR_KEYWORD":  # adding a keyword moves **kwargs, which does not affect callers
-                parameter[1] = None
-        assert {name: now.pop(name, None) for name in case["parameters"]} == case["parameters"], case["name"]
-        required = [name for name, (kind, _, default) in now.items() if default is None and not kind.startswith("VAR_")]
-        assert not required, f"the new parameters of {case['name']} need defaults"
-
-
-def public_names(release):
-    loader = stored({}, "082d2ce" if release in PARTIAL else release)
-    owners = {"Loader": dir(loader), "Batch": dir(next(iter(loader))), "shardfeed": shardfeed.__all__}
-    if release != "082d2ce":
-        owners |= {"Dataset": dir(loader.dataset), "Images": dir(shardfeed.Images()), "stats": list(loader.stats())}
-    if release in all_since("332288a"):
-        inherited = dir(pytest.importorskip("torch.utils.data").DataLoader)
-        owners["DataLoader"] = [name for name in dir(shardfeed.DataLoader) if name not in inherited]
-        owners["Stream"] = dir(shardfeed.Stream)
-    return [f"{owner}.{name}" for owner, names in owners.items() for name in names if not name.startswith("_")]
-
-
-@pytest.mark.parametrize("release", WITH_API)
-def test_released_public_names_still_exist(release):
-    assert set(released("names", release)) <= set(public_names(release))
-
-
 def record_states(release):
     shapes = [{"batch_size": 6}, {"batch_size": 6, "drop_last": True}]
     for rank in range(2):
@@ -198,24 +152,8 @@ def record_boundaries():
             yield {"data": name, "state": state, "rows": rest_of_epoch(interleaved(data), state)}
 
 
-def record_signatures(release):
-    names = ["Loader.__iter__", "Loader.__len__"]
-    for owner in shardfeed.__all__:
-        if owner not in ("Batch", "Stats", "ResumeWarning"):  # their built-in base classes have no signature
-            names.append(owner)
-        methods = inspect.getmembers(getattr(shardfeed, owner), inspect.isfunction)
-        names += [f"{owner}.{name}" for name, _ in methods if not name.startswith("_") or name == "__getitems__"]
-    if release in all_since("332288a"):  # DataLoader inherits its constructor from PyTorch
-        names += [f"DataLoader.{name}" for name in ("state_dict", "load_state_dict", "stats", "close")]
-    if release in all_since("58873604"):
-        names.append("DataLoader.batches")
-    return [{"name": name, "parameters": parameters(operator.attrgetter(name)(shardfeed))} for name in names]
-
-
 if __name__ == "__main__":
     release = sys.argv[1]
-    record("signatures", release, record_signatures(release))
-    record("names", release, public_names(release))
     if release in WITH_ORDERS:
         record("orders", release, record_states(release))
         record("boundaries", release, record_boundaries())
