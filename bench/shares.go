@@ -4,7 +4,7 @@ import (
 	"context"
 	"fmt"
 
-	"github.com/shardfeed/shardfeed/bench/workload"
+	"github.com/shardfeed/shardfeed/internal/bench/workload"
 	pipe "github.com/shardfeed/shardfeed/pipeline"
 )
 

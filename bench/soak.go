@@ -9,7 +9,7 @@ import (
 	"path/filepath"
 	"time"
 
-	"github.com/shardfeed/shardfeed/bench/workload"
+	"github.com/shardfeed/shardfeed/internal/bench/workload"
 )
 
 // Soak configures the "soak" measure, which trains in Python on two ranks. Rank 0 runs

@@ -32,7 +32,7 @@ var ErrDeviceClosed = errors.New("the device is closed")
 
 // Device is a device with its own memory, and with one stream for copies and
 // one for compute, which run at the same time. Its methods may be called from
-// several goroutines. Package devicetest tests implementations.
+// several goroutines.
 type Device interface {
 	// AllocHost allocates n bytes of page-locked host memory, aligned to 64
 	// bytes. The caller frees it with FreeHost. If it fails with an error other

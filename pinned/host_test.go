@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"github.com/shardfeed/shardfeed/pinned"
-	"github.com/shardfeed/shardfeed/pinned/devicetest"
+	"github.com/shardfeed/shardfeed/pinned/internal/devicetest"
 )
 
 // hostHarness adapts a Host to devicetest.Device. It simulates device work with time.Sleep, so under synctest, every

@@ -77,7 +77,7 @@ class GoBuildHook(BuildHookInterface):
             listing = ["list", "-deps", "-f", "{{if and .Module .Module.Main}}%s{{end}}" % each_file, "./cmd/shardfeed"]
             # Some packages are imported only for one system or CPU.
             files = sorted({file for system, machine in MACHINES for file in go(*listing, GOOS=system, GOARCH=machine).splitlines()})
-            # Hatch puts a file in one place only, and _version.py belongs in two. So it gets copies.
+            # Copy the files into one directory, which becomes the sdist's go directory.
             self.copies = tempfile.TemporaryDirectory()
             for file in [*files, module / "go.mod", module / "go.sum"]:
                 if file and not str(file).endswith("_test.go"):

@@ -3,10 +3,10 @@ package main
 const (
 	// gpuPackages lists the packages whose tests need the simulated CUDA driver, apart from the shardfeed command and
 	// the examples.
-	gpuPackages = "./pinned/cuda/... ./trainer/cuda/... ./trainer/backend ./internal/cudasim"
+	gpuPackages = "./pinned/cuda/... ./internal/platform/inventory ./trainer/cuda/... ./trainer/backend ./internal/cudasim"
 	// taggedPackages lists the packages with files that require the cuda build tag. The regular lint steps cover all
 	// other GPU code.
-	taggedPackages = "./pinned/cuda/... ./trainer/backend"
+	taggedPackages = "./pinned/cuda/... ./internal/platform/inventory ./trainer/backend"
 )
 
 // testGPUs queues the steps that test and lint the GPU code. The tests run on a simulated CUDA driver, once with the

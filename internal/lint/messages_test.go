@@ -21,8 +21,8 @@ import (
 const anyValue = "..."
 
 var (
-	// These match directories whose messages users never see, such as pinned/devicetest.
-	developerTools = regexp.MustCompile(`^(bench/\w+|examples|release|python/tests|internal/(testsupport|cudasim))/`)
+	// These match directories whose messages users never see, such as pinned/internal/devicetest.
+	developerTools = regexp.MustCompile(`^(bench/\w+|examples|release|python/tests|internal/(testsupport|cudasim|bench/workload))/`)
 	testHelpers    = regexp.MustCompile(`/(testimages|toy|\w+test)/`)
 	// formatVerb matches a verb of Go's fmt or of Python's % operator.
 	formatVerb   = regexp.MustCompile(`%[-+#.*\d\[\]]*[a-zA-Z]`)
@@ -60,11 +60,11 @@ var b = "cannot " + verb + " the file"`,
         'killed by "signal 9"', "twice"
     )
 `,
-		"cmd/doctor/selftest/gpu.go":      `package selftest; const a = "in doctor"`,
-		"shards/open_test.go":             `package shards; const a = "in a test"`,
-		"python/tests/test_worker.py":     `a = "in a test"`,
-		"pinned/devicetest/suite.go":      `package devicetest; const a = "in a helper"`,
-		"internal/testsupport/long/on.go": `package long; const a = "in a helper"`,
+		"cmd/doctor/selftest/gpu.go":          `package selftest; const a = "in doctor"`,
+		"shards/open_test.go":                 `package shards; const a = "in a test"`,
+		"python/tests/test_worker.py":         `a = "in a test"`,
+		"pinned/internal/devicetest/suite.go": `package devicetest; const a = "in a helper"`,
+		"internal/testsupport/long/on.go":     `package long; const a = "in a helper"`,
 	}
 	current := []string{"in doctor", "file ... has ... rows", "cannot ... the file", `Worker #... was killed by "signal 9"`}
 	gone := []string{

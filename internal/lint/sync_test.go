@@ -9,7 +9,7 @@ import (
 
 // os.File.Sync fails on some drives on macOS. Other methods of that name, such as a GPU's, take arguments.
 func TestFilesAreSyncedWithDiskSync(t *testing.T) {
-	exempt := []string{"internal/files/disk", "pinned/devicetest"}
+	exempt := []string{"internal/files/disk", "pinned/internal/devicetest"}
 	for _, s := range parseSources(t) {
 		if s.test || slices.Contains(exempt, s.pkg) || strings.HasPrefix(s.pkg, "examples/") { // examples use no internal package
 			continue

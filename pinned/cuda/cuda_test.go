@@ -11,7 +11,7 @@ import (
 	"github.com/shardfeed/shardfeed/internal/cudasim"
 	"github.com/shardfeed/shardfeed/pinned"
 	"github.com/shardfeed/shardfeed/pinned/cuda"
-	"github.com/shardfeed/shardfeed/pinned/devicetest"
+	"github.com/shardfeed/shardfeed/pinned/internal/devicetest"
 )
 
 // openGPUOrSkip opens GPU 0, or skips the test if it is unavailable.

@@ -1,6 +1,6 @@
 """The version number shared by shardfeed's Go module, command and Python package.
 
-The command embeds this file and python/version.go parses the last line, so do not change that line's format.
+Change it together with internal/release/version.go. A Go test checks that the two agree.
 """
 
 __version__ = "0.13.0"

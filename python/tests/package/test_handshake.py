@@ -92,7 +92,7 @@ def test_incompatible_builds_are_rejected(command, tmp_path, monkeypatch):
     assert _command.path() == str(copy)
 
     newer = re.sub(r"\d", "9", VERSION)
-    write_executable(copy, content.replace(f'__version__ = "{VERSION}"'.encode(), f'__version__ = "{newer}"'.encode()))
+    write_executable(copy, content.replace(f"v{VERSION}".encode(), f"v{newer}".encode()))
     assert f"a different version, v{newer}" in assert_executable_rejected(monkeypatch, copy)
 
     vax = write_executable(

@@ -14,7 +14,7 @@ import (
 	"github.com/shardfeed/shardfeed/internal/testsupport/long"
 	_ "github.com/shardfeed/shardfeed/internal/testsupport/testenv"
 	"github.com/shardfeed/shardfeed/trainer"
-	"github.com/shardfeed/shardfeed/trainer/ranks/grouptest"
+	"github.com/shardfeed/shardfeed/trainer/internal/grouptest"
 	"github.com/shardfeed/shardfeed/trainer/ranks/local"
 	"github.com/shardfeed/shardfeed/trainer/ranks/rendezvous"
 )

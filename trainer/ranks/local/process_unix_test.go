@@ -26,7 +26,7 @@ import (
 	"github.com/shardfeed/shardfeed/internal/testsupport/long"
 	"github.com/shardfeed/shardfeed/internal/testsupport/needs"
 	"github.com/shardfeed/shardfeed/internal/testsupport/timeouts"
-	"github.com/shardfeed/shardfeed/trainer/ranks/grouptest"
+	"github.com/shardfeed/shardfeed/trainer/internal/grouptest"
 	"github.com/shardfeed/shardfeed/trainer/ranks/local"
 	"github.com/shardfeed/shardfeed/trainer/ranks/rendezvous"
 )

@@ -24,7 +24,7 @@ import (
 	"github.com/shardfeed/shardfeed/internal/testsupport/netns"
 	_ "github.com/shardfeed/shardfeed/internal/testsupport/testenv"
 	"github.com/shardfeed/shardfeed/trainer"
-	"github.com/shardfeed/shardfeed/trainer/ranks/grouptest"
+	"github.com/shardfeed/shardfeed/trainer/internal/grouptest"
 	"github.com/shardfeed/shardfeed/trainer/ranks/mpi"
 	"github.com/shardfeed/shardfeed/trainer/ranks/mpi/internal/comm"
 	"github.com/shardfeed/shardfeed/trainer/ranks/rendezvous"

@@ -6,9 +6,9 @@ import (
 	"math"
 
 	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/cli"
+	"github.com/shardfeed/shardfeed/internal/platform/inventory"
 	"github.com/shardfeed/shardfeed/internal/platform/nvidia"
 	"github.com/shardfeed/shardfeed/pinned/cuda"
-	"github.com/shardfeed/shardfeed/pinned/cuda/inventory"
 	"github.com/shardfeed/shardfeed/trainer/backend"
 	"github.com/shardfeed/shardfeed/trainer/cuda/gpu"
 )
