@@ -2,8 +2,6 @@ package sampler
 
 import (
 	"errors"
-	"slices"
-	"strings"
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/base/fault"
@@ -49,15 +47,6 @@ func (d Distributed) orderName() string {
 // step is trained. A cursor counts steps of Global samples, so it is only correct if the plan's batch
 // size (Size) is unmodified. CursorAfter panics if Global is 0.
 func (d Distributed) CursorAfter(step batch.Step) Cursor { return d.Cursor(step.Epoch, step.Index+1) }
-
-// WithBookmarks returns a copy of c that also includes the Bookmarks of other ranks, without duplicates.
-func (c Cursor) WithBookmarks(others ...string) Cursor {
-	// Bookmarks is a set of words, separated by spaces.
-	words := strings.Fields(c.Bookmarks + " " + strings.Join(others, " "))
-	slices.Sort(words)
-	c.Bookmarks = strings.Join(slices.Compact(words), " ")
-	return c
-}
 
 // Resume returns the position from which d continues a run that was saved at c,
 // so that every sample of the epoch is read once. If c is at the end of an

@@ -5,6 +5,7 @@ import (
 
 	"github.com/shardfeed/shardfeed/internal/base/fault"
 	"github.com/shardfeed/shardfeed/internal/base/intmath"
+	"github.com/shardfeed/shardfeed/internal/rows/ordering"
 )
 
 // misalignedError returns the error for a saved position c that does not fall on a batch boundary under the new global
@@ -23,7 +24,7 @@ func (d Distributed) suggestCheckpoints(c Cursor, epochLength int) string {
 	describe := func(step int) string { return fmt.Sprintf("step %d (position %d)", step, step*c.Global) }
 	// The old and new steps start at the same position once per period, which is measured in old steps.
 	// For example, from batch size 6 to 4, the period is 2: both have steps at positions 0, 12, 24, ...
-	period := d.Global / gcd(c.Global, d.Global)
+	period := d.Global / ordering.GCD(c.Global, d.Global)
 	stepBefore := c.Step / period * period
 	if stepsLeft := intmath.CeilDiv(epochLength, c.Global) - stepBefore; stepsLeft <= period {
 		return describe(stepBefore) + " or the end of the epoch"

@@ -48,7 +48,7 @@
 //
 // If the world size changes, the slots are reassigned to the ranks, but their samples stay the same.
 // The global batch size is the number of slots, so it can only change between epochs. The exception is
-// [Endless], the order for files with unknown row counts, where a slot may supply several rows per step.
+// the order of a pipeline.Stream, for files with unknown row counts, where a slot may supply several rows per step.
 //
 // # Mixtures that change
 //
@@ -65,7 +65,7 @@
 //   - A stage is a period of the run in which settings such as the sources and their weights stay the same.
 //   - A bookmark is a lane's saved position in its files.
 //
-// For example, take an Endless order with seed 0, 2 ranks, and a global batch of 4 rows in 4 slots. It starts with one
+// For example, take a run over streams with seed 0, 2 ranks, and a global batch of 4 rows in 4 slots. It starts with one
 // stream, which has the lanes a and b. After two steps, the run adds a second stream of equal weight, with the single
 // lane c. That change starts a new stage. Below, a0 is the first row that lane a produces:
 //
@@ -79,7 +79,7 @@
 // Rank 0 never opens lane b, and rank 1 never opens lane a. In stage 1, each slot alternates between the two streams,
 // and lanes a and b continue where they stopped. On 4 ranks, the rows would be the same, with one slot per rank.
 //
-// To resume at step 2, this package computes from the stages that lane a continues at a4. It cannot know where a4 is
+// To resume at step 2, the order computes from the stages that lane a continues at a4. It cannot know where a4 is
 // stored, because a stream's rows are not counted in advance. So package pipeline saves a bookmark for each lane in
 // Cursor.Bookmarks. If lane a shuffles 3 rows at a time, its bookmark says which file and row the window a3 to a5
 // begins at. The lane reads that window again and skips a3, instead of starting over from a0.

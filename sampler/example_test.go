@@ -220,3 +220,21 @@ func ExampleStaged_weights() {
 	// source 0 rows 30 to 59
 	// source 1 rows 30 to 39
 }
+
+// Choose replacements for an unreadable sample without using held-out samples. To replace bad samples while
+// loading, pass allowed.After to batch.ReplaceBadFrom.
+func ExampleDistributed_Allowed() {
+	heldOut := []int{4, 5}
+	order, err := sampler.Exclude(sampler.Shuffled(8), heldOut)
+	if err != nil {
+		fmt.Println(err)
+		return
+	}
+	allowed := sampler.Distributed{Order: order}.Allowed()
+	const epoch, bad = 0, 3
+	fmt.Println(slices.Collect(allowed.After(epoch, bad)))
+	fmt.Println(allowed.Has(epoch, 4))
+	// Output:
+	// [6 7 0 1 2]
+	// false
+}

@@ -4,6 +4,8 @@ import (
 	"crypto/sha256"
 	"encoding/binary"
 	"fmt"
+
+	"github.com/shardfeed/shardfeed/internal/rows/ordering"
 )
 
 // Fingerprint returns a hash of what all ranks must agree on in the epoch: the sampling order and its samples,
@@ -21,7 +23,7 @@ func (d Distributed) Fingerprint(epoch int) uint64 {
 	hashed := min(n, 1<<16)
 	var sample [8]byte
 	for i := range hashed {
-		pos := mulDiv(i, n, hashed) // i*n/hashed, without overflow
+		pos := ordering.MulDiv(i, n, hashed) // i*n/hashed, without overflow
 		binary.BigEndian.PutUint64(sample[:], uint64(sampleAt(pos)))
 		h.Write(sample[:])
 	}

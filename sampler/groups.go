@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/shardfeed/shardfeed/internal/rows/grouplimit"
+	"github.com/shardfeed/shardfeed/internal/rows/ordering"
 )
 
 // groupedOrder implements Bucketed and Packed. Its positions map to groups of samples (batches or packed rows)
@@ -101,13 +102,13 @@ func (o *groupedOrder) String() string { return o.name }
 
 // Epoch returns the group at each position.
 func (o *groupedOrder) Epoch(seed uint64, epoch int) func(pos int) int {
-	random := newGenerator("groups/1", o.digest, seed, uint64(epoch))
+	random := ordering.NewGenerator("groups/1", o.digest, seed, uint64(epoch))
 	return newPermutation(o.Len(), &random).at
 }
 
 // members returns a function that lists the samples in a group (a batch or a packed row) for the given epoch.
 func (o *groupedOrder) members(seed uint64, epoch int) func(group int) []int {
-	random := newGenerator("groups/1 samples", o.digest, seed, uint64(epoch))
+	random := ordering.NewGenerator("groups/1 samples", o.digest, seed, uint64(epoch))
 	keys := newSharedKeys(&random)
 	return func(group int) []int {
 		indices := o.groupIndices(group)

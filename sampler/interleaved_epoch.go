@@ -1,6 +1,10 @@
 package sampler
 
-import "math/bits"
+import (
+	"math/bits"
+
+	"github.com/shardfeed/shardfeed/internal/rows/ordering"
+)
 
 // interleavedEpoch is one epoch of an [Interleaved] order. The epoch shuffles the shards and concatenates them.
 // An offset is a row index into that concatenation.
@@ -26,7 +30,7 @@ type shardStart struct{ offset, sample int }
 // shuffle shuffles the shards, and returns the resulting sampling order for the given seed and epoch.
 func (o *interleaved) shuffle(seed uint64, epoch int) *interleavedEpoch {
 	// "lanes/1" is this order's name in saved states, and digest is a hash of the shard sizes.
-	random := newGenerator("lanes/1", o.digest, seed, uint64(epoch))
+	random := ordering.NewGenerator("lanes/1", o.digest, seed, uint64(epoch))
 	e := &interleavedEpoch{
 		interleaved: o,
 		rowKeys:     newSharedKeys(&random),
@@ -80,7 +84,7 @@ func (e *interleavedEpoch) shuffledIndexOf(offset int) int32 {
 
 // at returns the sample index at position pos of the epoch.
 func (e *interleavedEpoch) at(pos int) int {
-	checkPosition(pos, e.Len())
+	ordering.CheckPosition(pos, e.Len())
 	offset := e.offsetAt(pos)
 	shuffledIndex := e.shuffledIndexOf(offset)
 	start := e.starts[shuffledIndex]

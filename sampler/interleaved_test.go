@@ -6,6 +6,7 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/shardfeed/shardfeed/internal/rows/ordering"
 	"github.com/shardfeed/shardfeed/internal/testsupport/long"
 )
 
@@ -68,7 +69,7 @@ func TestInterleavedMatchesReference(t *testing.T) {
 func TestInterleavedIsInvertibleForHugeDatasets(t *testing.T) {
 	for _, rows := range [][]int{{1 << 62, 1 << 61, 0, 7, 1<<61 - 8}, {math.MaxInt}, {1, math.MaxInt - 1}, equalShardSizes(1000, 1<<50)} {
 		o := Interleaved(rows, 3)
-		at, pos := o.Epoch(1, 2), o.(Invertible).Inverse(1, 2)
+		at, pos := o.Epoch(1, 2), o.(ordering.Invertible).Inverse(1, 2)
 		for i := range 10_000 {
 			p := int(hash(uint64(i)) % uint64(o.Len()))
 			if i < 10 {
@@ -90,7 +91,7 @@ func (o shardRowOrder) Len() int       { return o.rows }
 func (o shardRowOrder) String() string { return "rows" }
 
 func (o shardRowOrder) Epoch(shard uint64, epoch int) func(pos int) int {
-	random := newGenerator("lanes/1", 0, 0, uint64(epoch))
+	random := ordering.NewGenerator("lanes/1", 0, 0, uint64(epoch))
 	k, w := newSharedKeys(&random), newFeistel(o.rows)
 	if o.pairs > 0 {
 		w.pairs = o.pairs

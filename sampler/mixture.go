@@ -3,8 +3,9 @@ package sampler
 import (
 	"errors"
 	"fmt"
-	"math"
 	"strings"
+
+	"github.com/shardfeed/shardfeed/internal/rows/ordering"
 )
 
 // Dataset is one of the inputs of a [Mixture].
@@ -18,14 +19,6 @@ type Dataset struct {
 	// nil, it is Shuffled(Rows).
 	Order Order
 }
-
-const (
-	// maxWeights limits the sum of the weights in a mixture, so that a weight can be multiplied by a number of rows.
-	maxWeights = min(1<<37, math.MaxInt)
-	// maxRoundWeights is the largest sum of weights for which an epoch is divided into rounds. The time and memory
-	// that a round takes grow with the sum.
-	maxRoundWeights = 1 << 16
-)
 
 // Mixture returns an order that mixes datasets by weight: with the weights 7,
 // 2 and 1, it draws 70%, 20% and 10% of the samples from them. Sample indices refer to the
@@ -60,24 +53,19 @@ func MixtureN(n int, datasets ...Dataset) (Order, error) {
 	return Staged(Stage{Length: n, Sources: sources})
 }
 
-// mixture implements Mixture. Its epochs consist of rounds, each of which contains every dataset in exact
-// proportion to its weight (see mixture_rounds.go). If the weights are too large for that, a mixingTree
-// interleaves the datasets.
+// mixture implements Mixture.
 type mixture struct {
-	components  []*component
-	totalWeight int
-	length      int    // number of samples in an epoch
-	roundLen    int    // number of samples in a full round: a multiple of totalWeight
-	name        string // the result of String
+	components []*component
+	mix        *ordering.Mix // decides which component each position reads
+	length     int           // number of samples in an epoch
+	name       string        // the result of String
 }
 
-// A component is a dataset that has a positive weight in a mixture. The mixture is sampled in fixed-size rounds.
+// A component is a dataset that has a positive weight in a mixture.
 type component struct {
 	Dataset
-	offset      int    // index of the dataset's first sample in the mixture
-	sourceID    uint64 // the dataset's Source.ID
-	perRound    int    // samples drawn from the dataset in each full round
-	inLastRound int    // samples drawn in the epoch's final, incomplete round
+	offset   int    // index of the dataset's first sample in the mixture
+	sourceID uint64 // the dataset's Source.ID
 }
 
 // newMixture returns a mixture of the sources with the given epoch length, or the default length if that is 0.
@@ -109,7 +97,17 @@ func newMixture(length int, sources []Source) (*mixture, error) {
 		names = append(names, fmt.Sprintf("%d samples", length))
 	}
 	o.name = fmt.Sprintf("mixture/1(%s)", strings.Join(names, ", "))
-	return o, o.divideIntoRounds()
+	return o, o.setMix()
+}
+
+// setMix sets o.mix from the epoch length and the components' weights.
+func (o *mixture) setMix() (err error) {
+	weights := make([]int, len(o.components))
+	for i, c := range o.components {
+		weights[i] = c.Weight
+	}
+	o.mix, err = ordering.NewMix(o.length, weights)
+	return err
 }
 
 // validate returns an error if d cannot be used in a mixture. i is the dataset's index, for error messages.
@@ -131,49 +129,45 @@ func (o *mixture) Len() int       { return o.length }
 func (o *mixture) String() string { return o.name }
 
 func (o *mixture) Epoch(mixtureSeed uint64, epoch int) func(pos int) int {
-	if !o.hasRounds() {
+	if !o.mix.HasRounds() {
 		return o.epochWithoutRounds(mixtureSeed, epoch)
 	}
-	picks := o.newEpochPattern(mixtureSeed, epoch)
+	picks := o.mix.NewEpochPattern(mixtureSeed, epoch)
 	// Each dataset is read as one infinite sequence, and continues where the mixture's earlier epochs left it.
 	datasets := make([]struct {
-		epochChain
+		ordering.EpochChain
 		readEarlier uint64
 	}, len(o.components))
 	for i, c := range o.components {
-		datasets[i].epochChain = epochChain{order: c.Order, seed: c.seed(mixtureSeed)}
-		datasets[i].readEarlier = uint64(epoch) * uint64(o.samplesPerEpoch(c))
+		datasets[i].EpochChain = ordering.EpochChain{Order: c.Order, Seed: c.seed(mixtureSeed)}
+		datasets[i].readEarlier = uint64(epoch) * uint64(o.mix.SamplesPerEpoch(i))
 	}
 	return func(pos int) int {
-		checkPosition(pos, o.length)
-		i, readInEpoch := picks.at(pos)
+		ordering.CheckPosition(pos, o.length)
+		i, readInEpoch := picks.At(pos)
 		dataset := &datasets[i]
-		return o.components[i].toMixtureIndex(dataset.sample(dataset.readEarlier + uint64(readInEpoch)))
+		return o.components[i].toMixtureIndex(dataset.Sample(dataset.readEarlier + uint64(readInEpoch)))
 	}
 }
 
 // epochWithoutRounds implements Epoch for a mixture whose weights are too large for rounds.
 func (o *mixture) epochWithoutRounds(mixtureSeed uint64, epoch int) func(pos int) int {
-	epoch = int(uint(epoch) % uint(max(1, maxAbsPos/o.length))) // wrap around, so that epoch*length cannot overflow
-	drawAt := newSchedule(o, 0, false, mixtureSeed).epoch(epoch)
-	datasets := make([]epochChain, len(o.components))
+	epoch = int(uint(epoch) % uint(max(1, ordering.MaxAbsPos/o.length))) // wrap around, so that epoch*length cannot overflow
+	drawAt := ordering.NewSchedule(o.mix, 0, false, mixtureSeed).Epoch(epoch)
+	datasets := make([]ordering.EpochChain, len(o.components))
 	for i, c := range o.components {
-		datasets[i] = epochChain{order: c.Order, seed: c.seed(mixtureSeed)}
+		datasets[i] = ordering.EpochChain{Order: c.Order, Seed: c.seed(mixtureSeed)}
 	}
 	return func(pos int) int {
-		checkPosition(pos, o.length)
+		ordering.CheckPosition(pos, o.length)
 		d := drawAt(pos)
-		return o.components[d.component].toMixtureIndex(datasets[d.component].sample(uint64(d.earlier)))
+		return o.components[d.Component].toMixtureIndex(datasets[d.Component].Sample(uint64(d.Earlier)))
 	}
 }
 
 // seed derives the seed for shuffling this dataset from the seed of the whole mixture.
-func (c *component) seed(mixtureSeed uint64) uint64 { return sourceSeed(c.sourceID, mixtureSeed) }
-
-// sourceSeed derives an independent seed for the source with the given ID.
-func sourceSeed(id, mixtureSeed uint64) uint64 {
-	own := newGenerator("mixture/1 part", id, mixtureSeed, 0)
-	return own.Uint64()
+func (c *component) seed(mixtureSeed uint64) uint64 {
+	return ordering.SourceSeed(c.sourceID, mixtureSeed)
 }
 
 // toMixtureIndex converts a sample index within this dataset to an index into the mixture's concatenated datasets.

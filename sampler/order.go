@@ -1,11 +1,9 @@
 package sampler
 
 import (
-	"errors"
 	"fmt"
 	"math"
-	"strconv"
-	"strings"
+	"slices"
 
 	"github.com/shardfeed/shardfeed/internal/torchrand"
 )
@@ -23,104 +21,6 @@ type Order interface {
 	// "keyed/1(60000)". Orders with the same string must be the same, so a
 	// change to an order needs a new version.
 	String() string
-}
-
-// Invertible is an Order that reads each sample once and can compute its
-// position.
-type Invertible interface {
-	Order
-	// Inverse returns the inverse of Epoch: if at(p) is s, then pos(s) is p.
-	// pos is safe for concurrent use.
-	Inverse(seed uint64, epoch int) (pos func(sample int) int)
-}
-
-// ByName is like [ForBatch], but only for orders that do not depend on the global batch size.
-// Prefer ForBatch, which supports all orders.
-func ByName(name string, rows []int, lanes int) (Order, error) {
-	return ForBatch(name, rows, 0, lanes)
-}
-
-// ForBatch returns the order with the given name: "shuffled" (alias "keyed"), "interleaved" (alias "lanes"),
-// "streaming", "torch" or "sequential". rows holds the row count of each shard, and global is the
-// global batch size.
-//
-// lanes is the number of shards that [Interleaved] and [Streaming] read at a time, and must be 0 for
-// other orders. It can also be specified in the name, as in "streaming:64".
-func ForBatch(name string, rows []int, global, lanes int) (Order, error) {
-	if lanes == 0 {
-		name, lanes = cutLaneCount(name)
-	}
-	if name == "streaming:auto" && lanes != 0 {
-		return nil, errors.New("sampler: the sampling order \"streaming:auto\" chooses its own number of lanes " +
-			"(shards read at a time); omit the number of lanes, or use \"streaming\"")
-	}
-	if name == "streaming:auto" {
-		return nil, errors.New("sampler: the sampling order \"streaming:auto\" requires a pipeline that reads files; " +
-			"replace \"auto\" with the number of shards to read at a time, for example \"streaming:64\"")
-	}
-	n, err := totalRows(rows)
-	if err != nil {
-		return nil, err
-	}
-	if lanes < 0 {
-		return nil, fmt.Errorf("sampler: invalid number of lanes %d: must be positive, or 0 for the default", lanes)
-	}
-
-	// These orders use lanes.
-	switch name {
-	case "streaming":
-		if global < 1 {
-			return nil, errors.New("sampler: the streaming order requires a global batch size; " +
-				"create the order with sampler.ForBatch or sampler.Streaming, and pass a positive batch size")
-		}
-		return Streaming(rows, global, lanes), nil
-	case "interleaved", "lanes":
-		return Interleaved(rows, lanes), nil
-	}
-
-	// The other orders do not.
-	if lanes > 0 {
-		return nil, fmt.Errorf("sampler: sampling order %q does not support lanes (a limit on the shards read at a time); "+
-			"use \"interleaved\", or omit the number of lanes", name)
-	}
-	switch name {
-	case "sequential":
-		return Sequential(n), nil
-	case "shuffled", "keyed":
-		return Shuffled(n), nil
-	case "torch":
-		return Torch(n), nil
-	}
-	known := "shuffled, interleaved, torch or sequential"
-	if global > 0 {
-		known += ", or streaming:auto if several machines download the data"
-	}
-	return nil, fmt.Errorf("sampler: unknown order %q; use %s", name, known)
-}
-
-// cutLaneCount splits a sampling order's name, such as "streaming:64", into the base name and the number of lanes
-// (parallel readers). If there is no numeric suffix, it returns name, 0.
-func cutLaneCount(name string) (baseName string, lanes int) {
-	baseName, suffix, _ := strings.Cut(name, ":")
-	lanes, err := strconv.Atoi(suffix)
-	if err != nil {
-		return name, 0
-	}
-	return baseName, lanes
-}
-
-// totalRows returns the sum of the shards' row counts.
-func totalRows(rows []int) (int, error) {
-	sum := 0
-	for shard, n := range rows {
-		if n < 0 {
-			return 0, fmt.Errorf("sampler: shard %d has a negative row count %d", shard, n)
-		}
-		if sum += n; sum < 0 {
-			return 0, fmt.Errorf("sampler: the total row count overflows int at shard %d, which has %d rows", shard, n)
-		}
-	}
-	return sum, nil
 }
 
 // Sequential returns the order 0, 1, …, n-1. It panics if n is negative.
@@ -175,12 +75,6 @@ func invert[T int32 | int64](sampleAt func(pos int) int, table []T) func(sample 
 	return func(sample int) int { return int(table[sample]) }
 }
 
-func checkPosition(pos, n int) {
-	if uint(pos) >= uint(n) {
-		panic(fmt.Sprintf("sampler: position %d is out of range for %d samples", pos, n))
-	}
-}
-
 func checkSample(sample, n int) {
 	if uint(sample) >= uint(n) {
 		panic(fmt.Sprintf("sampler: sample %d is out of range for %d samples", sample, n))
@@ -193,4 +87,11 @@ func checkLength(n int) int {
 		panic(fmt.Sprintf("sampler: invalid number of samples %d: must not be negative", n))
 	}
 	return n
+}
+
+// findInterval returns the index of the interval that contains x, given the sorted starts of adjacent intervals.
+// For example, with the starts 0 4 9, the numbers 4 to 8 are in interval 1.
+func findInterval(starts []int, x int) int {
+	next, _ := slices.BinarySearch(starts, x+1)
+	return next - 1
 }

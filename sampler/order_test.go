@@ -13,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/shardfeed/shardfeed/internal/rows/ordering"
 	"github.com/shardfeed/shardfeed/internal/torchrand"
 	"github.com/shardfeed/shardfeed/sampler"
 )
@@ -66,37 +67,6 @@ func TestOrdersMatchGoldenFile(t *testing.T) {
 	}
 }
 
-func TestByName(t *testing.T) {
-	rows := []int{4, 0, 5}
-	for name, want := range map[string]sampler.Order{
-		"sequential": sampler.Sequential(9), "keyed": sampler.Shuffled(9), "torch": sampler.Torch(9), "lanes": sampler.Interleaved(rows, 0),
-	} {
-		order, err := sampler.ByName(name, rows, 0)
-		if err != nil || order.String() != want.String() || order.Len() != 9 {
-			t.Errorf("ByName(%q) = %v, %v, want %v", name, order, err, want)
-		}
-	}
-	if order, err := sampler.ByName("lanes", rows, 1); err != nil || order.String() != sampler.Interleaved(rows, 1).String() {
-		t.Errorf("ByName with one lane = %v, %v; want Interleaved with one lane", order, err)
-	}
-	for _, tt := range []struct {
-		name  string
-		rows  []int
-		lanes int
-		want  string
-	}{
-		{"random", rows, 0, `sampler: unknown order "random"; use shuffled, interleaved, torch or sequential`},
-		{"torch", []int{-1}, 0, "sampler: shard 0 has a negative row count -1"},
-		{"keyed", []int{1, math.MaxInt}, 0, "sampler: the total row count overflows int at shard 1, which has 9223372036854775807 rows"},
-		{"lanes", rows, -1, "sampler: invalid number of lanes -1: must be positive, or 0 for the default"},
-		{"keyed", rows, 3, "sampler: sampling order \"keyed\" does not support lanes (a limit on the shards read at a time); use \"interleaved\", or omit the number of lanes"},
-	} {
-		if order, err := sampler.ByName(tt.name, tt.rows, tt.lanes); err == nil || err.Error() != tt.want || order != nil {
-			t.Errorf("ByName(%q) = %v, %v; want error %q", tt.name, order, err, tt.want)
-		}
-	}
-}
-
 func TestOrdersPanicOnInvalidArguments(t *testing.T) {
 	for want, f := range map[string]func(){
 		"sampler: invalid number of samples -1: must not be negative":                   func() { sampler.Sequential(-1) },
@@ -107,8 +77,8 @@ func TestOrdersPanicOnInvalidArguments(t *testing.T) {
 		"sampler: the lanes argument of Interleaved must not be negative, but got -1":   func() { sampler.Interleaved(nil, -1) },
 		"sampler: shard 1 has a negative row count -3":                                  func() { sampler.Interleaved([]int{4, -3}, 1) },
 		"sampler: position 0 is out of range for 0 samples":                             func() { sampler.Interleaved([]int{0}, 1).Epoch(0, 0)(0) },
-		"sampler: sample 4 is out of range for 4 samples":                               func() { sampler.Interleaved([]int{4}, 1).(sampler.Invertible).Inverse(0, 0)(4) },
-		"sampler: sample -1 is out of range for 4 samples":                              func() { sampler.Shuffled(4).(sampler.Invertible).Inverse(0, 0)(-1) },
+		"sampler: sample 4 is out of range for 4 samples":                               func() { sampler.Interleaved([]int{4}, 1).(ordering.Invertible).Inverse(0, 0)(4) },
+		"sampler: sample -1 is out of range for 4 samples":                              func() { sampler.Shuffled(4).(ordering.Invertible).Inverse(0, 0)(-1) },
 		"sampler: invalid number of samples -9223372036854775808: must not be negative": func() { sampler.Interleaved([]int{math.MaxInt, 1}, 1) },
 	} {
 		if p := recoverPanic(f); p != want {

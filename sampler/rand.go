@@ -4,6 +4,8 @@ import (
 	"crypto/sha256"
 	"encoding/binary"
 	"math/rand/v2"
+
+	"github.com/shardfeed/shardfeed/internal/rows/ordering"
 )
 
 // Rand returns a random number generator for one sample in one epoch, for
@@ -11,21 +13,8 @@ import (
 // so they stay the same with a different number of ranks or workers, and after
 // resuming. They are not cryptographically secure.
 func Rand(seed uint64, epoch, sample int) *rand.Rand {
-	pcg := newGenerator("rand/1", seed, uint64(epoch), uint64(sample))
+	pcg := ordering.NewGenerator("rand/1", seed, uint64(epoch), uint64(sample))
 	return rand.New(&pcg)
-}
-
-// newGenerator returns a random number generator seeded with a SHA-256 hash of purpose and the values a, b and c.
-// Hashing makes similar inputs produce unrelated sequences, whereas a sum such as seed+epoch would collide.
-func newGenerator(purpose string, a, b, c uint64) (pcg rand.PCG) {
-	text := make([]byte, 0, 64)
-	text = append(text, purpose...)
-	for _, v := range [...]uint64{a, b, c} {
-		text = binary.BigEndian.AppendUint64(text, v)
-	}
-	sum := sha256.Sum256(text)
-	pcg.Seed(binary.BigEndian.Uint64(sum[:]), binary.BigEndian.Uint64(sum[8:]))
-	return pcg
 }
 
 // hashValues returns a 64-bit hash of value(0) through value(n-1).

@@ -1,6 +1,9 @@
 package sampler
 
-import "github.com/shardfeed/shardfeed/internal/base/intmath"
+import (
+	"github.com/shardfeed/shardfeed/internal/base/intmath"
+	"github.com/shardfeed/shardfeed/internal/rows/ordering"
+)
 
 // rankPositions describes which positions (indices into an epoch's sampling order) one rank reads.
 // They come in three parts: the rank's share of each full step, its share of the short last step,
@@ -78,7 +81,7 @@ func (d Distributed) rangeStart(size, rank int) int {
 	world := d.world()
 	if equalBatchSizes := d.Global%world == 0; equalBatchSizes {
 		// Spread out the remainder: 4 ranks divide 6 positions as 2 1 2 1.
-		return mulDivCeil(rank, size, world) // rank*size/world, rounded up
+		return ordering.MulDivCeil(rank, size, world) // rank*size/world, rounded up
 	}
 	// The first ranks have a larger batch size, so they get the remainder: 4 ranks divide 6 positions as 2 2 1 1.
 	return size/world*rank + min(rank, size%world)

@@ -8,6 +8,7 @@ import (
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/base/intmath"
+	"github.com/shardfeed/shardfeed/internal/rows/ordering"
 )
 
 // Distributed divides the samples of an order among the ranks (training processes), as PyTorch's
@@ -63,8 +64,8 @@ func (d Distributed) Validate() error {
 		add("Order is nil; set it to a sampling order such as Shuffled(n)")
 	case d.Order.Len() < 0:
 		add("sampling order %v has negative length %d", d.Order, d.Order.Len())
-	case d.Contiguous() && numSlots(d.Order) != d.Global: // a streaming order has one slot per row of its global batch
-		add("global batch size %d does not match the size that the streaming order was created with (%d)", d.Global, numSlots(d.Order))
+	case d.Contiguous() && ordering.NumSlots(d.Order) != d.Global: // a streaming order has one slot per row of its global batch
+		add("global batch size %d does not match the size that the streaming order was created with (%d)", d.Global, ordering.NumSlots(d.Order))
 	case problems == nil && d.totalPositions() < 0: // adding the padding overflows an int
 		add("sampling order %v is too long to be padded; set Tail to Drop or Uneven", d.Order)
 	}
@@ -116,6 +117,9 @@ func (d Distributed) Epoch(epoch, skip int) iter.Seq[int] {
 	}
 	return d.indices(epoch, skip)
 }
+
+// Contiguous reports whether each rank reads a contiguous range of a step's positions, as with [Streaming].
+func (d Distributed) Contiguous() bool { return ordering.NumSlots(d.Order) > 0 }
 
 // isGrouped reports whether the order yields groups of samples instead of single samples, as Bucketed and Packed do.
 func (d Distributed) isGrouped() bool {

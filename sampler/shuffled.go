@@ -3,6 +3,8 @@ package sampler
 import (
 	"fmt"
 	"math/rand/v2"
+
+	"github.com/shardfeed/shardfeed/internal/rows/ordering"
 )
 
 // Shuffled returns a random order of n samples, a new one in each epoch. The
@@ -30,7 +32,7 @@ func (n shuffled) Inverse(seed uint64, epoch int) func(sample int) int {
 }
 
 func (n shuffled) permutation(seed uint64, epoch int) *permutation {
-	random := newGenerator("keyed/1", uint64(n), seed, uint64(epoch))
+	random := ordering.NewGenerator("keyed/1", uint64(n), seed, uint64(epoch))
 	return newPermutation(int(n), &random)
 }
 
@@ -66,7 +68,7 @@ func newPermutation(n int, random *rand.PCG) *permutation {
 
 // at returns the element at index pos of the permutation.
 func (p *permutation) at(pos int) int {
-	checkPosition(pos, int(p.n))
+	ordering.CheckPosition(pos, int(p.n))
 	return p.forward(&p.keys, 0, pos)
 }
 

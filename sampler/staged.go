@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"slices"
 	"sync/atomic"
+
+	"github.com/shardfeed/shardfeed/internal/rows/ordering"
 )
 
 // Stage is a period of a run during which the mixture stays the same. See [Staged].
@@ -53,7 +55,7 @@ func Staged(stages ...Stage) (Order, error) {
 	if err != nil {
 		return nil, err
 	}
-	evenly := slices.ContainsFunc(current.components, func(c *component) bool { return streamsEvenly(c.Order) })
+	evenly := slices.ContainsFunc(current.components, func(c *component) bool { return ordering.StreamsEvenly(c.Order) })
 
 	// Build the order of a run that has only the last stage.
 	var lastOnly Order
@@ -84,7 +86,7 @@ func Staged(stages ...Stage) (Order, error) {
 // stagedMixture implements Staged. It finds the sample at a position in two steps:
 //
 //  1. The stage's schedule decides which source the position reads. Each such choice is called a draw, and
-//     depends only on the weights and the seed (staged_schedule.go).
+//     depends only on the weights and the seed (see ordering.Schedule).
 //  2. Each source has a queue of unread samples, which supplies one sample per draw (staged_assign.go).
 //
 // Queues are not saved in checkpoints. They are rebuilt by removing what the earlier stages drew
@@ -97,7 +99,7 @@ func Staged(stages ...Stage) (Order, error) {
 // With streaming orders, draws are counted separately for each slot (row of the global batch), so that
 // a slot keeps reading its own shards.
 //
-// An absolute position is counted across epochs: epoch*length + position. It must stay below maxAbsPos.
+// An absolute position is counted across epochs: epoch*length + position. It must stay below ordering.MaxAbsPos.
 type stagedMixture struct {
 	stages          []mixtureStage
 	global          int   // global batch size of the streaming orders, or 0 if there are none
@@ -110,12 +112,12 @@ type stagedMixture struct {
 func (o *stagedMixture) lastStage() mixtureStage { return o.stages[len(o.stages)-1] }
 func (o *stagedMixture) Len() int                { return o.lastStage().length }
 func (o *stagedMixture) String() string          { return o.name }
-func (o *stagedMixture) rowsPerStep() int        { return o.global }
-func (o *stagedMixture) streamsEvenly() bool     { return o.evenly }
+func (o *stagedMixture) RowsPerStep() int        { return o.global }
+func (o *stagedMixture) StreamsEvenly() bool     { return o.evenly }
 
 func (o *stagedMixture) Epoch(seed uint64, epoch int) func(pos int) int {
 	last := o.lastStage()
-	epochLimit := max(1, maxAbsPos/last.length)
+	epochLimit := max(1, ordering.MaxAbsPos/last.length)
 	epoch = int(uint(epoch) % uint(epochLimit)) // wrap around, so that epoch*length cannot overflow
 
 	// The last stage starts at this position of the epoch. It is negative if the stage started in an earlier epoch.
@@ -125,9 +127,9 @@ func (o *stagedMixture) Epoch(seed uint64, epoch int) func(pos int) int {
 		sampleBeforeStage = o.beforeLastStage.Epoch(seed, epoch)
 	}
 	schedule, sampleForDraw := o.openLastStage(seed)
-	drawAt := schedule.epoch(epoch)
+	drawAt := schedule.Epoch(epoch)
 	return func(pos int) int {
-		checkPosition(pos, last.length)
+		ordering.CheckPosition(pos, last.length)
 		if pos < stageStart {
 			return sampleBeforeStage(pos)
 		}
@@ -135,29 +137,29 @@ func (o *stagedMixture) Epoch(seed uint64, epoch int) func(pos int) int {
 	}
 }
 
-// slotSequences returns a function that looks up the k-th sample of a slot (row of the global batch), with k counted
+// SlotSequences returns a function that looks up the k-th sample of a slot (row of the global batch), with k counted
 // across epochs. It must only be called on a mixture of streaming orders.
-func (o *stagedMixture) slotSequences(seed uint64) slotLookup {
+func (o *stagedMixture) SlotSequences(seed uint64) ordering.SlotLookup {
 	last := o.lastStage()
-	var sampleBeforeStage slotLookup
+	var sampleBeforeStage ordering.SlotLookup
 	if last.startPos > 0 {
-		sampleBeforeStage = slotSequencesOf(o.beforeLastStage, seed, o.global)
+		sampleBeforeStage = ordering.SlotSequencesOf(o.beforeLastStage, seed, o.global)
 	}
 	schedule, sampleForDraw := o.openLastStage(seed)
 	return func(slot, k int) int {
-		layout, step := locateInSlot(last.length, o.global, slot, k)
-		absPos := layout.epoch*last.length + layout.position(slot, step)
+		layout, step := ordering.LocateInSlot(last.length, o.global, slot, k)
+		absPos := layout.Epoch*last.length + layout.Position(slot, step)
 		if absPos < last.startPos {
 			return sampleBeforeStage(slot, k)
 		}
-		return sampleForDraw(schedule.(slotSchedule).at(absPos)) // streaming orders always have a slotSchedule
+		return sampleForDraw(schedule.(ordering.SlotSchedule).At(absPos)) // streaming orders always have a ordering.SlotSchedule
 	}
 }
 
 // openLastStage prepares to read the last stage of the run, which uses the mixture's latest weights and datasets. It
 // returns a schedule that chooses the dataset for each position, and a function that converts each choice to a sample
 // index.
-func (o *stagedMixture) openLastStage(seed uint64) (schedule, func(draw) int) {
+func (o *stagedMixture) openLastStage(seed uint64) (ordering.Schedule, func(ordering.Draw) int) {
 	replayed := o.cachedReplay.Load()
 	if replayed == nil || replayed.seed != seed {
 		replayed = o.replay(seed)
@@ -168,8 +170,8 @@ func (o *stagedMixture) openLastStage(seed uint64) (schedule, func(draw) int) {
 	for i, assigner := range replayed.assigners {
 		readers[i] = newDrawReader(assigner)
 	}
-	return replayed.schedule, func(d draw) int {
-		sample := readers[d.component].sample(d)
-		return components[d.component].toMixtureIndex(sample)
+	return replayed.schedule, func(d ordering.Draw) int {
+		sample := readers[d.Component].sample(d)
+		return components[d.Component].toMixtureIndex(sample)
 	}
 }

@@ -5,6 +5,7 @@ import (
 	"sync/atomic"
 
 	"github.com/shardfeed/shardfeed/internal/base/intmath"
+	"github.com/shardfeed/shardfeed/internal/rows/ordering"
 )
 
 // This file decides which sample a [Staged] mixture reads each time it draws from a source.
@@ -20,7 +21,7 @@ import (
 // An assigner matches the samples in one source's queue with the draws from that source during one stage.
 type assigner struct {
 	queue     sourceQueue
-	schedule  schedule
+	schedule  ordering.Schedule
 	component int // index of the source in the schedule's mixture
 
 	// The schedule counts draws from the start of the run. The prior draws are those before the start of the stage.
@@ -28,7 +29,7 @@ type assigner struct {
 	priorTotal  int
 }
 
-func newAssigner(queue sourceQueue, schedule schedule, component int, priorBySlot []int) assigner {
+func newAssigner(queue sourceQueue, schedule ordering.Schedule, component int, priorBySlot []int) assigner {
 	return assigner{queue, schedule, component, priorBySlot, intmath.Sum(priorBySlot)}
 }
 
@@ -55,7 +56,7 @@ func (a assigner) assign(i int) assignedEpoch {
 // drawsBeforeEpoch returns the number of samples that each batch slot will have drawn from the dataset by the start of
 // its i-th queued epoch.
 func (a assigner) drawsBeforeEpoch(i int) []int {
-	return a.schedule.firstDrawsBySlot(a.component, a.priorTotal+a.queue.samplesBefore(i))
+	return a.schedule.FirstDrawsBySlot(a.component, a.priorTotal+a.queue.samplesBefore(i))
 }
 
 // remainingQueue returns the queue of samples that are still unread after each batch slot has drawn draws[slot] samples
@@ -85,8 +86,8 @@ type drawReader struct {
 // indices.
 type readableEpoch struct {
 	assignedEpoch
-	index  int        // the epoch's index in the queue of unread samples
-	lookup slotLookup // returns the k-th sample of a batch slot
+	index  int                 // the epoch's index in the queue of unread samples
+	lookup ordering.SlotLookup // returns the k-th sample of a batch slot
 }
 
 func newDrawReader(a assigner) *drawReader {
@@ -96,19 +97,19 @@ func newDrawReader(a assigner) *drawReader {
 }
 
 // sample returns the index, within the dataset, of the sample that the mixture reads for draw d.
-func (r *drawReader) sample(d draw) int {
+func (r *drawReader) sample(d ordering.Draw) int {
 	// Guess the epoch from the approximate number of earlier draws by all slots, and then move to the right one.
-	index := r.queue.epochIndexOf(max(0, d.estimatedTotal-r.priorTotal))
-	drawInSlot := d.earlier // the number of earlier draws by this slot
+	index := r.queue.epochIndexOf(max(0, d.EstimatedTotal-r.priorTotal))
+	drawInSlot := d.Earlier // the number of earlier draws by this slot
 	for {
 		switch e := r.loadEpoch(index); {
-		case drawInSlot < e.firstDraw[d.slot]:
+		case drawInSlot < e.firstDraw[d.Slot]:
 			index--
-		case drawInSlot >= e.endDraw[d.slot]:
+		case drawInSlot >= e.endDraw[d.Slot]:
 			index++
 		default:
-			// The draw gets the k-th sample of homeSlot. That is d.slot itself, unless the sample is a leftover.
-			homeSlot, k := e.find(d.slot, drawInSlot-e.firstDraw[d.slot])
+			// The draw gets the k-th sample of homeSlot. That is d.Slot itself, unless the sample is a leftover.
+			homeSlot, k := e.find(d.Slot, drawInSlot-e.firstDraw[d.Slot])
 			return e.lookup(homeSlot, k)
 		}
 	}

@@ -1,6 +1,10 @@
 package sampler
 
-import "slices"
+import (
+	"slices"
+
+	"github.com/shardfeed/shardfeed/internal/rows/ordering"
+)
 
 // An unreadEpoch is an immutable list of the unread samples in one epoch of one source of a [Staged] mixture.
 //
@@ -13,7 +17,7 @@ type unreadEpoch struct {
 
 	// newLookup creates the function that maps (homeSlot, k) to a sample index. That may require a shuffle,
 	// so it is put off until a sample is read.
-	newLookup func() slotLookup
+	newLookup func() ordering.SlotLookup
 }
 
 // A sampleRange identifies n consecutive samples of homeSlot, starting at index first.
@@ -23,33 +27,33 @@ type sampleRange struct{ homeSlot, first, n int }
 // offset is added to every sample index.
 func wholeEpoch(order Order, seed uint64, epoch, slots, offset int) unreadEpoch {
 	// This lookup counts k across epochs: a slot with 10 samples per epoch has k = 20 to 29 in epoch 2.
-	newLookup := func() slotLookup {
-		at := slotSequencesOf(order, seed, slots)
+	newLookup := func() ordering.SlotLookup {
+		at := ordering.SlotSequencesOf(order, seed, slots)
 		return func(homeSlot, k int) int { return offset + at(homeSlot, k) }
 	}
 	return newUnreadEpoch(slots, newLookup, func(slot int) (first, end int) {
-		return epochStartInSlot(order, slots, slot, epoch), epochStartInSlot(order, slots, slot, epoch+1)
+		return ordering.EpochStartInSlot(order, slots, slot, epoch), ordering.EpochStartInSlot(order, slots, slot, epoch+1)
 	})
 }
 
 // restOfEpoch returns the samples that remain in the given epoch of order after the first pos were read. It is used
 // when a dataset that was being read on its own joins a mixture mid-epoch.
 func restOfEpoch(order Order, seed uint64, epoch, slots, pos int) unreadEpoch {
-	layout := slotLayout{length: order.Len(), slots: slots} // says which slot each position belongs to
+	layout := ordering.SlotLayout{Length: order.Len(), Slots: slots} // says which slot each position belongs to
 	// This lookup counts k from the start of the epoch.
-	newLookup := func() slotLookup {
+	newLookup := func() ordering.SlotLookup {
 		at := order.Epoch(seed, epoch)
-		return func(homeSlot, k int) int { return at(layout.position(homeSlot, k)) }
+		return func(homeSlot, k int) int { return at(layout.Position(homeSlot, k)) }
 	}
 	return newUnreadEpoch(slots, newLookup, func(slot int) (first, end int) {
-		return layout.samplesBefore(slot, pos), layout.samplesInEpoch(slot)
+		return layout.SamplesBefore(slot, pos), layout.SamplesInEpoch(slot)
 	})
 }
 
 // newUnreadEpoch returns the list of an epoch's unread samples, calling unreadRange to find which samples remain in
 // each batch slot. newLookup creates the function that computes sample indices; it is not called until a sample is
 // read.
-func newUnreadEpoch(slots int, newLookup func() slotLookup, unreadRange func(slot int) (first, end int)) unreadEpoch {
+func newUnreadEpoch(slots int, newLookup func() ordering.SlotLookup, unreadRange func(slot int) (first, end int)) unreadEpoch {
 	e := unreadEpoch{newLookup: newLookup, bySlot: make([][]sampleRange, slots)}
 	ranges := make([]sampleRange, slots) // one allocation for all slots
 	for slot := range slots {

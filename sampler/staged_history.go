@@ -3,7 +3,6 @@ package sampler
 import (
 	"crypto/sha256"
 	"fmt"
-	"math"
 )
 
 // A mixtureStage is a validated [Stage]: a mixture, and the period in which it applies.
@@ -17,10 +16,6 @@ type mixtureStage struct {
 	startPos, endPos int      // endPos is not set in the last stage
 	alone            bool     // the only source was read directly, without a mixture; possible only in the first stage
 }
-
-// maxAbsPos limits absolute positions (epoch*length + position), so that arithmetic on them cannot overflow an int. It
-// is 2^61 on 64-bit systems.
-const maxAbsPos = math.MaxInt/4 + 1
 
 // convertStages validates the stages of a run, and converts them to their internal form. current is the dataset mixture
 // that the caller has already built for the last stage.
@@ -39,14 +34,15 @@ func convertStages(stages []Stage, current *mixture) (converted []mixtureStage, 
 			return nil, err
 		}
 		if i > 0 {
-			if err := converted[i-1].setEnd(spec.Epoch, spec.Position); err != nil {
+			previous := &converted[i-1]
+			if previous.endPos, err = previous.mix.StageEnd(previous.startPos, spec.Epoch, spec.Position); err != nil {
 				return nil, err
 			}
-			s.setStart(spec.Epoch, spec.Position)
+			s.startPos = s.mix.StageStart(spec.Epoch, spec.Position)
 		}
-		if spec.Epoch >= s.epochLimit() {
+		if spec.Epoch >= s.mix.EpochLimit() {
 			return nil, fmt.Errorf("sampler: mixture stage %d cannot start at epoch %d: "+
-				"the epoch must be less than %d", i, spec.Epoch, s.epochLimit())
+				"the epoch must be less than %d", i, spec.Epoch, s.mix.EpochLimit())
 		}
 		converted = append(converted, s)
 	}
@@ -66,30 +62,7 @@ func newPastMixture(s Stage) (*mixture, error) {
 			o.components = append(o.components, &component{Dataset: source.Dataset, sourceID: uint64(source.ID)})
 		}
 	}
-	return o, o.divideIntoRounds()
-}
-
-// epochLimit returns an exclusive upper bound on epoch numbers, which keeps epoch*length + position from overflowing.
-func (s *mixtureStage) epochLimit() int { return maxAbsPos / s.length }
-
-// setStart sets the epoch and position at which the stage starts. A position past the end of the epoch is treated as
-// the start of the next epoch.
-func (s *mixtureStage) setStart(epoch, position int) {
-	s.startPos = epoch*s.length + min(position, s.length)
-}
-
-// setEnd sets the epoch and position at which the stage ends. It returns an error if either is out of range, or if the
-// stage would end before it starts.
-func (s *mixtureStage) setEnd(epoch, position int) error {
-	s.endPos = epoch*s.length + position
-	validEpoch := epoch >= 0 && epoch < s.epochLimit()
-	validPosition := position >= 0 && position <= s.length
-	if !validEpoch || !validPosition || s.endPos < s.startPos {
-		return fmt.Errorf("sampler: a mixture stage cannot start at position %d of epoch %d: "+
-			"the position must be 0 to %d, the epoch must be 0 to %d, and a stage must not start before the previous one",
-			position, epoch, s.length, s.epochLimit()-1)
-	}
-	return nil
+	return o, o.setMix()
 }
 
 // sourceSizes tracks the row counts of the last stage's sources through the earlier stages. The keys are source IDs.

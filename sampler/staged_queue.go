@@ -1,6 +1,9 @@
 package sampler
 
-import "github.com/shardfeed/shardfeed/internal/base/intmath"
+import (
+	"github.com/shardfeed/shardfeed/internal/base/intmath"
+	"github.com/shardfeed/shardfeed/internal/rows/ordering"
+)
 
 // A sourceQueue is the infinite sequence of the unread samples of one source in a [Staged] mixture. It starts with
 // the remainders of any partly read epochs, and continues with whole epochs of the source's order.
@@ -85,7 +88,9 @@ func (q sourceQueue) skipStandaloneReads(runSeed uint64, numRead int) sourceQueu
 // slot 0's last 3 samples of epoch 0, followed by epoch 1 without slot 1's first 2 samples.
 func (q sourceQueue) skipPerSlot(read []int) sourceQueue {
 	// progress returns how far a slot has read past the start of an epoch. It is negative if the slot is not there yet.
-	progress := func(slot, epoch int) int { return read[slot] - epochStartInSlot(q.order, q.slots, slot, epoch) }
+	progress := func(slot, epoch int) int {
+		return read[slot] - ordering.EpochStartInSlot(q.order, q.slots, slot, epoch)
+	}
 
 	// Go back from the average epoch to the epoch of the slowest slot.
 	epoch := intmath.Sum(read) / q.order.Len()

@@ -3,6 +3,8 @@ package sampler
 import (
 	"cmp"
 	"slices"
+
+	"github.com/shardfeed/shardfeed/internal/rows/ordering"
 )
 
 // This file restores the read position of each source in a [Staged] mixture, by replaying the past stages.
@@ -14,9 +16,9 @@ import (
 
 // A replayResult holds the state for continuing a mixture after its weights or datasets have changed.
 type replayResult struct {
-	seed      uint64     // the seed that this state was computed for
-	schedule  schedule   // chooses the dataset to read at each position
-	assigners []assigner // one per dataset; chooses among its unread samples
+	seed      uint64            // the seed that this state was computed for
+	schedule  ordering.Schedule // chooses the dataset to read at each position
+	assigners []assigner        // one per dataset; chooses among its unread samples
 }
 
 // sourceQueues holds the queue of each source, by Source.ID.
@@ -35,8 +37,8 @@ func (o *stagedMixture) replay(seed uint64) *replayResult {
 
 	last := o.lastStage()
 	queues.update(last.sources, slots, seed)
-	result := &replayResult{seed: seed, schedule: newSchedule(last.mixture, o.global, o.evenly, seed)}
-	drawsAtStart := result.schedule.drawsBefore(last.startPos)
+	result := &replayResult{seed: seed, schedule: ordering.NewSchedule(last.mix, o.global, o.evenly, seed)}
+	drawsAtStart := result.schedule.DrawsBefore(last.startPos)
 	for i, c := range last.components {
 		result.assigners = append(result.assigners, newAssigner(queues[c.sourceID], result.schedule, i, drawsAtStart(i)))
 	}
@@ -49,7 +51,7 @@ func (queues sourceQueues) update(sources []Source, slots int, seed uint64) {
 	for _, source := range sources {
 		id := uint64(source.ID)
 		queue := queues[id] // as the previous stage left it, or the zero value for a new source
-		queue.seed = sourceSeed(id, seed)
+		queue.seed = ordering.SourceSeed(id, seed)
 		queue.slots = slots
 		// If the source grew in the middle of an epoch, queue its new rows as a short extra epoch, so that they are
 		// read before the next whole one.
@@ -70,8 +72,8 @@ func (queues sourceQueues) update(sources []Source, slots int, seed uint64) {
 // removeReadSamples advances each dataset's queue past the samples that were read during the stage at stageIndex.
 func (o *stagedMixture) removeReadSamples(queues sourceQueues, stageIndex int, seed uint64) {
 	s := o.stages[stageIndex]
-	schedule := newSchedule(s.mixture, o.global, o.evenly, seed)
-	drawsAtStart, drawsAtEnd := schedule.drawsBefore(s.startPos), schedule.drawsBefore(s.endPos)
+	schedule := ordering.NewSchedule(s.mix, o.global, o.evenly, seed)
+	drawsAtStart, drawsAtEnd := schedule.DrawsBefore(s.startPos), schedule.DrawsBefore(s.endPos)
 	// The first stage normally ran as a plain mixture, in which each slot reads its own samples without an assigner.
 	// With a StreamingEvenly order (o.evenly), it used assigners like the later stages.
 	wasPlainMixture := stageIndex == 0 && !o.evenly

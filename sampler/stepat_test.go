@@ -9,12 +9,10 @@ import (
 )
 
 func TestStepAtMatchesSequentialIteration(t *testing.T) {
-	for _, name := range []string{"shuffled", "interleaved", "streaming", "torch", "sequential"} {
-		for _, global := range []int{7, 600, 2000, 3300} {
-			order, err := ForBatch(name, []int{1500, 1, 2500}, global, 0)
-			if err != nil {
-				t.Fatal(err)
-			}
+	rows := []int{1500, 1, 2500}
+	const n = 4001 // the sum of rows
+	for _, global := range []int{7, 600, 2000, 3300} {
+		for _, order := range []Order{Shuffled(n), Interleaved(rows, 0), Streaming(rows, global, 0), Torch(n), Sequential(n)} {
 			for _, tail := range []Tail{Pad, Drop, Uneven} {
 				for rank := range 3 {
 					d := Distributed{Order: order, Rank: rank, World: 3, Seed: 5, Tail: tail, Global: global}

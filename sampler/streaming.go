@@ -5,6 +5,7 @@ import (
 	"fmt"
 
 	"github.com/shardfeed/shardfeed/internal/base/intmath"
+	"github.com/shardfeed/shardfeed/internal/rows/ordering"
 )
 
 // Streaming returns an order in which each of N ranks reads about 1/N of the shards, and the same
@@ -64,8 +65,8 @@ type streaming struct {
 	slotsPerLane int  // only set by Streaming, where all lanes but the last have this many slots
 }
 
-func (o *streaming) rowsPerStep() int    { return o.global }
-func (o *streaming) streamsEvenly() bool { return o.evenly }
+func (o *streaming) RowsPerStep() int    { return o.global }
+func (o *streaming) StreamsEvenly() bool { return o.evenly }
 
 func (o *streaming) String() string {
 	name := "streaming/1"
@@ -78,7 +79,7 @@ func (o *streaming) String() string {
 // laneOf returns the index of the lane (parallel reader) that fills the given slot of the global batch.
 func (o *streaming) laneOf(slot int) int {
 	if o.evenly {
-		return mulDiv(slot, o.lanes, o.global) // slot*lanes/global, without overflow
+		return ordering.MulDiv(slot, o.lanes, o.global) // slot*lanes/global, without overflow
 	}
 	return slot / o.slotsPerLane
 }
@@ -88,21 +89,23 @@ func (o *streaming) laneOf(slot int) int {
 func (o *streaming) firstSlot(lane int) int {
 	if o.evenly {
 		// Rounding up inverts laneOf: 5 slots in 2 lanes belong to lanes 0 0 0 1 1, so lane 1 starts at slot 3.
-		return mulDivCeil(lane, o.global, o.lanes) // lane*global/lanes, rounded up
+		return ordering.MulDivCeil(lane, o.global, o.lanes) // lane*global/lanes, rounded up
 	}
 	return min(lane*o.slotsPerLane, o.global)
 }
 
 // layout returns the mapping from positions in an epoch to rows of the global batch. Outside a mixture, this mapping is
 // the same in every epoch.
-func (o *streaming) layout() slotLayout { return slotLayout{length: o.Len(), slots: o.global} }
+func (o *streaming) layout() ordering.SlotLayout {
+	return ordering.SlotLayout{Length: o.Len(), Slots: o.global}
+}
 
 func (o *streaming) Epoch(seed uint64, epoch int) func(pos int) int {
 	shards := o.shuffleShards(seed)
 	layout := o.layout()
 	return func(pos int) int {
-		checkPosition(pos, layout.length)
-		slot, step := layout.slotAndStep(pos)
+		ordering.CheckPosition(pos, layout.Length)
+		slot, step := layout.SlotAndStep(pos)
 		return shards.sample(epoch, layout, slot, step)
 	}
 }
@@ -111,18 +114,18 @@ func (o *streaming) Inverse(seed uint64, epoch int) func(sample int) int {
 	shards := o.shuffleShards(seed)
 	layout := o.layout()
 	return func(sample int) int {
-		checkSample(sample, layout.length)
+		checkSample(sample, layout.Length)
 		return shards.position(epoch, layout, sample)
 	}
 }
 
-// slotSequences returns a function that looks up the k-th sample of a slot (row of the global batch), with k counted
+// SlotSequences returns a function that looks up the k-th sample of a slot (row of the global batch), with k counted
 // across epochs. Mixtures use it instead of Epoch. If the samples do not divide evenly among the slots, the remainder
 // goes to different slots in each epoch, so that all slots advance at the same rate.
-func (o *streaming) slotSequences(seed uint64) slotLookup {
+func (o *streaming) SlotSequences(seed uint64) ordering.SlotLookup {
 	shards := o.shuffleShards(seed)
 	return func(slot, k int) int {
-		layout, step := locateInSlot(o.Len(), o.global, slot, k)
-		return shards.sample(layout.epoch, layout, slot, step)
+		layout, step := ordering.LocateInSlot(o.Len(), o.global, slot, k)
+		return shards.sample(layout.Epoch, layout, slot, step)
 	}
 }

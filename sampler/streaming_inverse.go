@@ -1,6 +1,10 @@
 package sampler
 
-import "slices"
+import (
+	"slices"
+
+	"github.com/shardfeed/shardfeed/internal/rows/ordering"
+)
 
 // This file finds the position at which a [Streaming] order reads a sample. It reverses shuffledShards.sample.
 // A sample is an index into the dataset, and a position is an index into the epoch's reading order.
@@ -15,7 +19,7 @@ import "slices"
 // With 4 slots, lane 0 fills slots 0 and 1, and lane 1 fills slots 2 and 3.
 
 // position returns the index of sample in the given epoch's reading order. It is the inverse of sh.sample.
-func (sh *shuffledShards) position(epoch int, layout slotLayout, sample int) int {
+func (sh *shuffledShards) position(epoch int, layout ordering.SlotLayout, sample int) int {
 	// Undo the shuffle of the rows within the sample's shard.
 	shard := sh.shardOf(sample)
 	rowInShard := sample - sh.firstSample(shard)
@@ -28,7 +32,7 @@ func (sh *shuffledShards) position(epoch int, layout slotLayout, sample int) int
 
 	// Find the lane that covers the offset. A lane has the same share of the offsets as of the slots, so scaling the
 	// offset gives one of its slots. In the example, offset 7 of 12 gives slot 7*4/12 = 2, which belongs to lane 1.
-	anySlotOfLane := mulDiv(offset, layout.slots, layout.length)
+	anySlotOfLane := ordering.MulDiv(offset, layout.Slots, layout.Length)
 	ln := sh.laneForSlot(epoch, layout, anySlotOfLane)
 
 	// Count the rows that the lane reads before this one.
@@ -38,16 +42,16 @@ func (sh *shuffledShards) position(epoch int, layout slotLayout, sample int) int
 }
 
 // position returns the index, in the epoch's overall reading order, of the i-th row that ln reads.
-func (ln *lane) position(layout slotLayout, i int) int {
-	fullSteps := layout.length / layout.slots
+func (ln *lane) position(layout ordering.SlotLayout, i int) int {
+	fullSteps := layout.Length / layout.Slots
 	rowsInFullSteps := fullSteps * ln.slots
 	if i < rowsInFullSteps {
 		step := i / ln.slots
 		slot := ln.firstSlot + i%ln.slots
-		return step*layout.slots + slot
+		return step*layout.Slots + slot
 	}
 	// The row is in the epoch's short last step, after the rows that the lower lanes have in that step.
-	shortStepStart := fullSteps * layout.slots
-	rowsOfLowerLanes := layout.shortStepPartition().itemsBefore(ln.firstSlot)
+	shortStepStart := fullSteps * layout.Slots
+	rowsOfLowerLanes := layout.ShortStepPartition().ItemsBefore(ln.firstSlot)
 	return shortStepStart + rowsOfLowerLanes + (i - rowsInFullSteps)
 }

@@ -3,6 +3,8 @@ package sampler
 import (
 	"math/rand/v2"
 	"sync/atomic"
+
+	"github.com/shardfeed/shardfeed/internal/rows/ordering"
 )
 
 // shuffledShards computes the samples of a [Streaming] order for one seed. It shuffles the shards, concatenates
@@ -45,7 +47,7 @@ type span struct {
 
 // shuffleShards returns the shards in the random order determined by seed. All epochs share this order.
 func (o *streaming) shuffleShards(seed uint64) *shuffledShards {
-	random := newGenerator("streaming/1", o.digest, seed, 0)
+	random := ordering.NewGenerator("streaming/1", o.digest, seed, 0)
 	sh := &shuffledShards{
 		streaming:   o,
 		rowKeys:     newSharedKeys(&random),
@@ -61,7 +63,7 @@ func (o *streaming) shuffleShards(seed uint64) *shuffledShards {
 }
 
 // sample returns the sample index for the given slot (row of the global batch) in the given epoch and step.
-func (sh *shuffledShards) sample(epoch int, layout slotLayout, slot, step int) int {
+func (sh *shuffledShards) sample(epoch int, layout ordering.SlotLayout, slot, step int) int {
 	ln := sh.laneForSlot(epoch, layout, slot)
 	indexInLane := ln.rowsBefore(layout, slot, step)
 
@@ -75,20 +77,20 @@ func (sh *shuffledShards) sample(epoch int, layout slotLayout, slot, step int) i
 
 // rowsBefore returns the number of rows that this lane (parallel reader) has read in the epoch by the time it reaches
 // the given training step and slot (row of the global batch).
-func (ln *lane) rowsBefore(layout slotLayout, slot, step int) int {
+func (ln *lane) rowsBefore(layout ordering.SlotLayout, slot, step int) int {
 	inEarlierSteps := step * ln.slots
-	if layout.isFullStep(step) {
+	if layout.IsFullStep(step) {
 		return inEarlierSteps + slot - ln.firstSlot
 	}
 	// In the epoch's short last step, only some slots have a row.
-	rowsBySlot := layout.shortStepPartition() // itemsBefore(s) counts that step's rows in slots 0 to s-1
-	inLowerSlots := rowsBySlot.itemsBefore(slot) - rowsBySlot.itemsBefore(ln.firstSlot)
+	rowsBySlot := layout.ShortStepPartition() // ItemsBefore(s) counts that step's rows in slots 0 to s-1
+	inLowerSlots := rowsBySlot.ItemsBefore(slot) - rowsBySlot.ItemsBefore(ln.firstSlot)
 	return inEarlierSteps + inLowerSlots
 }
 
 // laneForSlot returns the lane (sequence of shards) that fills the given batch slot in an epoch, building and caching
 // it if necessary. The slot must have at least one sample.
-func (sh *shuffledShards) laneForSlot(epoch int, layout slotLayout, slot int) *lane {
+func (sh *shuffledShards) laneForSlot(epoch int, layout ordering.SlotLayout, slot int) *lane {
 	laneIndex := sh.laneOf(slot)
 	ln := sh.cachedLanes[laneIndex].Load()
 	if ln == nil || ln.epoch != epoch {
@@ -100,13 +102,13 @@ func (sh *shuffledShards) laneForSlot(epoch int, layout slotLayout, slot int) *l
 
 // buildLane determines which whole or partial shards belong to the lane (parallel reader) at laneIndex, and shuffles
 // their reading order for the given epoch.
-func (sh *shuffledShards) buildLane(epoch int, layout slotLayout, laneIndex int) *lane {
+func (sh *shuffledShards) buildLane(epoch int, layout ordering.SlotLayout, laneIndex int) *lane {
 	firstSlot, endSlot := sh.firstSlot(laneIndex), sh.firstSlot(laneIndex+1)
 	ln := &lane{epoch: epoch, firstSlot: firstSlot, slots: endSlot - firstSlot}
 
 	// The lane covers the offsets [begin, end). It has one span for each shard that they overlap.
-	rowsBySlot := layout.epochPartition() // divides the offsets evenly among the slots
-	begin, end := rowsBySlot.itemsBefore(firstSlot), rowsBySlot.itemsBefore(endSlot)
+	rowsBySlot := layout.EpochPartition() // divides the offsets evenly among the slots
+	begin, end := rowsBySlot.ItemsBefore(firstSlot), rowsBySlot.ItemsBefore(endSlot)
 	firstIndex, lastIndex := findInterval(sh.offsets, begin), findInterval(sh.offsets, end-1)
 	numSpans := lastIndex - firstIndex + 1
 

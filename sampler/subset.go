@@ -3,6 +3,8 @@ package sampler
 import (
 	"fmt"
 	"slices"
+
+	"github.com/shardfeed/shardfeed/internal/rows/ordering"
 )
 
 // Subset returns an order that reads only the given samples. order determines their sequence:
@@ -43,29 +45,29 @@ func (o *subset) Epoch(seed uint64, epoch int) func(pos int) int {
 }
 
 // A streaming order gives each slot (a row of the global batch) its own sequence of samples. The next three methods
-// forward that interface, slotted, so that a subset of a streaming order is a streaming order too.
+// forward that interface, ordering.Slotted, so that a subset of a streaming order is a streaming order too.
 
-func (o *subset) rowsPerStep() int    { return numSlots(o.order) }
-func (o *subset) streamsEvenly() bool { return streamsEvenly(o.order) }
+func (o *subset) RowsPerStep() int    { return ordering.NumSlots(o.order) }
+func (o *subset) StreamsEvenly() bool { return ordering.StreamsEvenly(o.order) }
 
-func (o *subset) slotSequences(seed uint64) slotLookup {
-	at := o.order.(slotted).slotSequences(seed)
+func (o *subset) SlotSequences(seed uint64) ordering.SlotLookup {
+	at := o.order.(ordering.Slotted).SlotSequences(seed)
 	return func(slot, k int) int { return o.samples[at(slot, k)] }
 }
 
 // Exclude returns order with the given samples removed, for example because they are corrupt.
 // The remaining samples keep their relative order.
 //
-// Exclude fails if a sample is out of range, if order is Streaming, or if order is not Invertible.
-// Shuffled, Interleaved, Torch and Sequential are all supported. With Subset or Weighted, omit the samples
+// Exclude fails if a sample is out of range, or if order is not Shuffled, Interleaved, Torch or Sequential.
+// With Subset or Weighted, omit the samples
 // from the subset or set their weights to 0 instead.
 func Exclude(order Order, samples []int) (Order, error) {
 	if err := checkUngrouped(order); err != nil {
 		return nil, err
 	}
-	all, ok := order.(Invertible)
+	all, ok := order.(ordering.Invertible)
 	// In a streaming order, which has slots, removing a sample would move the later ones to other ranks.
-	if !ok || numSlots(order) > 0 {
+	if !ok || ordering.NumSlots(order) > 0 {
 		return nil, fmt.Errorf("sampler: Exclude does not support sampling order %v; "+
 			"use an order such as Shuffled or Sequential, or pass only the samples to keep to Subset", order)
 	}
@@ -79,9 +81,9 @@ func Exclude(order Order, samples []int) (Order, error) {
 
 // exclusion is the Order returned by Exclude. It wraps another order, and skips the excluded samples.
 type exclusion struct {
-	all      Invertible // the underlying order
-	excluded []int      // sample indices to skip, sorted
-	digest   uint64     // hash of excluded
+	all      ordering.Invertible // the underlying order
+	excluded []int               // sample indices to skip, sorted
+	digest   uint64              // hash of excluded
 }
 
 func (o *exclusion) Len() int { return o.all.Len() - len(o.excluded) }
@@ -94,7 +96,7 @@ func (o *exclusion) Epoch(seed uint64, epoch int) func(pos int) int {
 	at := o.all.Epoch(seed, epoch)
 	gaps := o.gaps(seed, epoch)
 	return func(pos int) int {
-		checkPosition(pos, o.Len())
+		ordering.CheckPosition(pos, o.Len())
 		skipped, _ := slices.BinarySearch(gaps, pos+1) // the number of excluded samples before the one at pos
 		return at(pos + skipped)
 	}

@@ -7,6 +7,8 @@ import (
 	"slices"
 	"sort"
 	"testing"
+
+	"github.com/shardfeed/shardfeed/internal/rows/ordering"
 )
 
 // Both lookups of a weighted order equal a binary search of all cumulative weights.
@@ -80,7 +82,7 @@ func TestGroupsMatchSampleBySampleComputation(t *testing.T) {
 				t.Fatal(err)
 			}
 			o := order.(*groupedOrder)
-			generator := newGenerator("groups/1 samples", o.digest, 5, 6)
+			generator := ordering.NewGenerator("groups/1 samples", o.digest, 5, 6)
 			keys, members := newSharedKeys(&generator), o.members(5, 6)
 			for group := range o.Len() {
 				var want []int

@@ -7,6 +7,7 @@ import (
 	"sort"
 
 	"github.com/shardfeed/shardfeed/internal/base/intmath"
+	"github.com/shardfeed/shardfeed/internal/rows/ordering"
 )
 
 // Visit is one occurrence of a sample in an epoch: row Row of the batch that rank Rank
@@ -39,7 +40,7 @@ func (d Distributed) SampleAt(epoch, step, row int) (sample int, err error) {
 // Visits returns every place where a sample is read in the epoch, on all ranks. With most orders there is
 // exactly one, but Drop may omit the sample and Pad may repeat it.
 //
-// If the order is not Invertible, Visits searches all of it.
+// Visits computes the position for Shuffled, Interleaved, Streaming, Torch and Sequential. It searches any other order.
 func (d Distributed) Visits(epoch, sample int) (visits []Visit) {
 	d.mustBeValid()
 	if d.isGrouped() { // a Bucketed or Packed order, whose positions hold groups of samples
@@ -58,7 +59,7 @@ func (d Distributed) Visits(epoch, sample int) (visits []Visit) {
 // positionsOf returns every index at which sample appears in the epoch's global sampling order.
 func (d Distributed) positionsOf(epoch, sample int) (positions []int) {
 	n := d.Order.Len()
-	if o, ok := d.Order.(Invertible); ok {
+	if o, ok := d.Order.(ordering.Invertible); ok {
 		if sample < 0 || sample >= n {
 			return nil
 		}

@@ -6,6 +6,7 @@ import (
 	"math/bits"
 	"slices"
 
+	"github.com/shardfeed/shardfeed/internal/rows/ordering"
 	"github.com/shardfeed/shardfeed/internal/torchrand"
 )
 
@@ -74,7 +75,7 @@ func (o *weighted) String() string {
 func (o *weighted) Epoch(seed uint64, epoch int) func(pos int) int {
 	draws := o.draw(seed, epoch)
 	return func(pos int) int {
-		checkPosition(pos, o.n)
+		ordering.CheckPosition(pos, o.n)
 		return o.search(o.firstCandidate(draws[pos]), draws[pos])
 	}
 }

@@ -79,7 +79,7 @@ func (p *samplingPlan) maxPartialStepRows() int {
 	if p.stream == nil {
 		return intmath.CeilDiv(rows, world)
 	}
-	// Streams divide the global batch into a fixed number of shares, called slots (see sampler.Endless). Rounding can
+	// Streams divide the global batch into a fixed number of shares, called slots (see endless.Order). Rounding can
 	// give a rank one extra row if the ranks' shares are unequal, or do not line up with the slots (3 ranks, 8 slots).
 	unequalShares := p.sampler.Global%world != 0
 	misalignedSlots := p.stream.Slots%world != 0 && world%p.stream.Slots != 0

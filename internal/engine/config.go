@@ -56,7 +56,7 @@ type Config struct {
 
 	// Order names the sampler: "shuffled" (the default), "interleaved" for data that is larger
 	// than memory or the cache, "streaming:auto" if several machines download it, "torch" or
-	// "sequential". See sampler.ForBatch for the others, and docs/concepts/orders.md.
+	// "sequential". docs/concepts/orders.md describes them.
 	Order string
 	// Sampler creates a custom sampling order, such as sampler.Weighted. It receives the number of samples in
 	// each shard. Set it instead of Order.

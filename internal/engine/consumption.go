@@ -9,6 +9,7 @@ import (
 	"github.com/shardfeed/shardfeed/internal/engine/runstate"
 	"github.com/shardfeed/shardfeed/internal/engine/streamstate"
 	"github.com/shardfeed/shardfeed/internal/rows/fingerprint"
+	"github.com/shardfeed/shardfeed/internal/rows/ordering"
 	"github.com/shardfeed/shardfeed/sampler"
 )
 
@@ -181,5 +182,6 @@ func JoinCursors(cursors ...sampler.Cursor) (sampler.Cursor, error) {
 				"pass the states of all ranks from the same checkpoint", i, c.Epoch, c.Step, joined.Epoch, joined.Step)
 		}
 	}
-	return joined.WithBookmarks(bookmarks...), nil
+	joined.Bookmarks = ordering.JoinBookmarks(bookmarks...)
+	return joined, nil
 }

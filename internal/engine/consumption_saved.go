@@ -6,6 +6,7 @@ import (
 
 	"github.com/shardfeed/shardfeed/internal/base/intmath"
 	"github.com/shardfeed/shardfeed/internal/engine/bookmark"
+	"github.com/shardfeed/shardfeed/internal/engine/endless"
 	"github.com/shardfeed/shardfeed/internal/engine/runstate"
 	"github.com/shardfeed/shardfeed/internal/engine/streamstate"
 	"github.com/shardfeed/shardfeed/internal/engine/tally"
@@ -19,11 +20,11 @@ import (
 // savedStreamRun holds the checkpoint data needed to compute how much of a streaming dataset a training run has
 // consumed.
 type savedStreamRun struct {
-	streamstate.State                      // the sources, indexed by ID, and the history of their weights
-	batchPos          tally.Position       // the saved position, in batches
-	optimizerPos      optimizerPosition    // the same position, in optimizer steps
-	counts            tally.RunCounts      // the row and token counts of each rank in the checkpoint
-	order             *sampler.EndlessRank // the global sampling order
+	streamstate.State                   // the sources, indexed by ID, and the history of their weights
+	batchPos          tally.Position    // the saved position, in batches
+	optimizerPos      optimizerPosition // the same position, in optimizer steps
+	counts            tally.RunCounts   // the row and token counts of each rank in the checkpoint
+	order             *endless.Rank     // the global sampling order
 }
 
 // parseStreamRun parses a checkpoint cursor that was saved for a streaming dataset. It does not access the dataset's

@@ -7,8 +7,8 @@ import (
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/engine/view"
+	"github.com/shardfeed/shardfeed/internal/rows/ordering"
 	"github.com/shardfeed/shardfeed/internal/storage"
-	"github.com/shardfeed/shardfeed/sampler"
 )
 
 // This file contains the read-only methods that describe a pipeline's data.
@@ -49,7 +49,7 @@ func (p *Pipeline) ReadsEachRowOnce() bool {
 		return false
 	}
 	order := p.Sampler().Order
-	if _, isPermutation := order.(sampler.Invertible); isPermutation {
+	if _, isPermutation := order.(ordering.Invertible); isPermutation {
 		return order.Len() == p.set.Len()
 	}
 	return view.IsPermutation(order.Epoch(p.cfg.Seed, 0), order.Len(), p.set.Len())

@@ -10,6 +10,7 @@ import (
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/base/fault"
 	"github.com/shardfeed/shardfeed/internal/engine/bookmark"
+	"github.com/shardfeed/shardfeed/internal/engine/endless"
 	"github.com/shardfeed/shardfeed/internal/engine/stream"
 	"github.com/shardfeed/shardfeed/internal/engine/view"
 	"github.com/shardfeed/shardfeed/internal/storage"
@@ -93,9 +94,9 @@ func Stream(path string, s Streaming) Dataset {
 // validate returns an error if s.Length, s.Lanes or s.Window is out of range.
 func (s Streaming) validate() error {
 	switch {
-	case s.Length < 0 || s.Length >= sampler.LaneRows:
+	case s.Length < 0 || s.Length >= endless.LaneRows:
 		return fault.Optionf("pipeline: invalid Streaming.Length %d: must be between 1 and %d, or unset for an endless stream",
-			s.Length, sampler.LaneRows-1)
+			s.Length, endless.LaneRows-1)
 	case s.Lanes < 0 || s.Lanes > bookmark.MaxLanes:
 		return fault.Optionf("pipeline: invalid Streaming.Lanes %d: must be between 1 and %d, or unset", s.Lanes, bookmark.MaxLanes)
 	case s.Window < 0:

@@ -10,6 +10,7 @@ import (
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/engine"
+	"github.com/shardfeed/shardfeed/internal/engine/endless"
 	"github.com/shardfeed/shardfeed/internal/rows/fingerprint"
 	"github.com/shardfeed/shardfeed/internal/testsupport/long"
 	"github.com/shardfeed/shardfeed/sampler"
@@ -171,7 +172,7 @@ func TestStreamAccumulationAfterBatchSizeChange(t *testing.T) {
 					}
 				}
 			}
-			taken := w.ranks[0].Sampler().Order.(*sampler.Endless).Deal(0, 0, 1, sampler.Pad).Taken(5, 0)[0]
+			taken := w.ranks[0].Sampler().Order.(*endless.Order).Deal(0, 0, 1, sampler.Pad).Taken(5, 0)[0]
 			if 4*at.Step+len(seen) != taken {
 				t.Errorf("5 epochs planned %d rows, want the %d rows taken from the lanes", 4*at.Step+len(seen), taken)
 			}

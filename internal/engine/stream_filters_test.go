@@ -15,6 +15,7 @@ import (
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/engine"
+	"github.com/shardfeed/shardfeed/internal/rows/ordering"
 	"github.com/shardfeed/shardfeed/internal/testsupport/long"
 	"github.com/shardfeed/shardfeed/sampler"
 )
@@ -41,7 +42,7 @@ func toV1Cursor(c sampler.Cursor) sampler.Cursor {
 	}
 	c.Bookmarks = ""
 	for _, numbers := range earliest {
-		c = c.WithBookmarks(strings.Join(numbers, "."))
+		c = addBookmarks(c, strings.Join(numbers, "."))
 	}
 	return c
 }
@@ -355,7 +356,7 @@ func TestFilterChangeRequiresCursorsOfAllRanks(t *testing.T) {
 		cfg.AllowChanges = false
 		_, err = goOn(d, changed, rank)
 		checkErrorContains(t, err, "saved states of all ranks", "Config.AllowChanges")
-		if _, err = goOn(d, changed.WithBookmarks("own"), rank); err != nil {
+		if _, err = goOn(d, addBookmarks(changed, "own"), rank); err != nil {
 			t.Errorf("resuming rank %d from its own cursor returned %v, want no error", rank, err)
 		}
 	}
@@ -475,14 +476,20 @@ func TestResumeFromLegacyCursorWithUnverifiedLanes(t *testing.T) {
 	if err != nil {
 		t.Fatalf("reading steps failed: %v", err)
 	}
-	own := stripPendingRows(cursors[0]).WithBookmarks("0:allowed")
+	own := addBookmarks(stripPendingRows(cursors[0]), "0:allowed")
 	checkErrorContains(t, newRankGroup(t, d, cfg, 2).resume(own), "may have changed", "all ranks", "Config.AllowChanges")
 
 	w := newRankGroup(t, d, cfg, 2)
-	if err := w.resume(own.WithBookmarks(stripPendingRows(cursors[1]).Bookmarks)); err != nil {
+	if err := w.resume(addBookmarks(own, stripPendingRows(cursors[1]).Bookmarks)); err != nil {
 		t.Fatalf("resuming failed: %v", err)
 	}
 	if _, at := w.run(1); strings.Contains(at.Bookmarks, "allowed") {
 		t.Errorf("bookmarks after all ranks reported no change = %q, want them not to contain %q", at.Bookmarks, "allowed")
 	}
+}
+
+// addBookmarks returns a copy of c that also includes the given bookmarks.
+func addBookmarks(c sampler.Cursor, bookmarks string) sampler.Cursor {
+	c.Bookmarks = ordering.JoinBookmarks(c.Bookmarks, bookmarks)
+	return c
 }

@@ -5,8 +5,10 @@ import (
 	"slices"
 
 	"github.com/shardfeed/shardfeed/internal/engine/bookmark"
+	"github.com/shardfeed/shardfeed/internal/engine/endless"
 	"github.com/shardfeed/shardfeed/internal/engine/stream"
 	"github.com/shardfeed/shardfeed/internal/engine/streamstate"
+	"github.com/shardfeed/shardfeed/internal/rows/ordering"
 	"github.com/shardfeed/shardfeed/sampler"
 )
 
@@ -21,8 +23,8 @@ import (
 //   - A lane's rows may be used out of order. After rows 0 to 5 and 7, it has "passed" 6 rows, and row 7 is "ahead".
 //   - A stream has "changed" if its transform, files, packed length or number of lanes differ from earlier in the run.
 type streamPlan struct {
-	streamstate.Run                      // the sources and components
-	rank            *sampler.EndlessRank // computes this rank's steps, and the rows that they take from each lane
+	streamstate.Run               // the sources and components
+	rank            *endless.Rank // computes this rank's steps, and the rows that they take from each lane
 
 	// These fields are empty unless the run has resumed.
 	loaded streamstate.Bookmarks        // the bookmarks of the cursor from which it has resumed
@@ -55,7 +57,8 @@ func (p *samplingPlan) withBookmarks(c sampler.Cursor, encodedCounts string) sam
 	optimizerSteps, extraBatches := p.splitter.Steps(c.Step)
 	progress := p.stream.progressAt(c.Epoch, optimizerSteps, extraBatches)
 	otherBytes := len(c.Order) + len(encodedCounts)
-	return c.WithBookmarks(encodedCounts, p.stream.encodeBookmarks(progress, otherBytes))
+	c.Bookmarks = ordering.JoinBookmarks(c.Bookmarks, encodedCounts, p.stream.encodeBookmarks(progress, otherBytes))
+	return c
 }
 
 // laneProgress records which rows of each lane have been used. All fields are indexed by source ID and then by lane.

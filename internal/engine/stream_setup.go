@@ -11,7 +11,7 @@ import (
 // This file configures the streams of a pipeline for its plan.
 //
 // A stream is read in lanes, which are parallel sequences of files. The global batch is divided into slots, which
-// draw their rows from the lanes: see sampler.Endless. With 8 slots and 2 lanes, 4 slots share each lane. In a
+// draw their rows from the lanes: see endless.Order. With 8 slots and 2 lanes, 4 slots share each lane. In a
 // mixture, these slots use the stream at different times, so some get ahead of the others.
 
 // configureStreams sets each stream's read order, buffer size and resume position according to p.

@@ -5,6 +5,7 @@ import (
 	"context"
 
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/rows/ordering"
 	"github.com/shardfeed/shardfeed/sampler"
 )
 
@@ -30,5 +31,6 @@ func (t *training) gatherCursor(ctx context.Context) (sampler.Cursor, error) {
 	}
 	localCursor := t.Data.(streamPipeline).Cursor(batch.Step{Epoch: at.Epoch, Index: at.Step - 1})
 	all, err := t.group.AllGather(ctx, []byte(localCursor.Bookmarks))
-	return at.WithBookmarks(string(bytes.Join(all, []byte(" ")))), err
+	at.Bookmarks = ordering.JoinBookmarks(at.Bookmarks, string(bytes.Join(all, []byte(" "))))
+	return at, err
 }

@@ -3,7 +3,7 @@ package bookmark
 import (
 	"cmp"
 
-	"github.com/shardfeed/shardfeed/sampler"
+	"github.com/shardfeed/shardfeed/internal/engine/endless"
 )
 
 // This file defines a bookmark, which is the saved read position of a lane.
@@ -132,5 +132,5 @@ type Contents interface {
 // MaxLanes is the maximum number of lanes (parallel readers) in a stream.
 const MaxLanes = 1 << 12
 
-// MaxSamples is the exclusive upper bound on a stream's sample indices. See sampler.LaneRows.
-const MaxSamples = MaxLanes * sampler.LaneRows
+// MaxSamples is the exclusive upper bound on a stream's sample indices. See endless.LaneRows.
+const MaxSamples = MaxLanes * endless.LaneRows

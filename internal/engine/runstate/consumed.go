@@ -1,9 +1,11 @@
 package runstate
 
 import (
+	"fmt"
 	"slices"
 
-	"github.com/shardfeed/shardfeed/sampler"
+	"github.com/shardfeed/shardfeed/internal/base/intmath"
+	"github.com/shardfeed/shardfeed/internal/rows/ordering"
 )
 
 // This file computes how much of each source a run has consumed, from the saved state alone. It adds up the
@@ -101,14 +103,44 @@ func (s State) sampleCounts(seed uint64, numSlots int, pos EpochPosition) ([]map
 	if s.Length() == 0 {
 		return nil, nil
 	}
-	stages := make([]sampler.Stage, len(s.Stages))
+	evenly := s.anyActiveOrder(Order.usesStreamingEvenly)
+	counts := make([]map[int]int, len(s.Stages))
 	for i, stage := range s.Stages {
-		stages[i] = sampler.Stage{Epoch: stage.Epoch, Position: stage.Position, Length: stage.Length}
+		var ids, weights []int
 		for _, component := range stage.Components {
-			stages[i].Sources = append(stages[i].Sources, sampler.Source{ID: component.ID, Dataset: sampler.Dataset{Weight: component.Weight}})
+			if component.Weight > 0 {
+				ids, weights = append(ids, component.ID), append(weights, component.Weight)
+			}
+		}
+		if stage.Length < 1 {
+			return nil, fmt.Errorf("the saved state is corrupt: stage %d has %d samples per epoch", i, stage.Length)
+		}
+		mix, err := ordering.NewMix(stage.Length, weights)
+		if err != nil {
+			return nil, err
+		}
+		if validEpoch := stage.Epoch >= 0 && stage.Epoch < mix.EpochLimit(); !validEpoch || stage.Position < 0 {
+			return nil, fmt.Errorf("the saved state is corrupt: stage %d starts at position %d of epoch %d", i, stage.Position, stage.Epoch)
+		}
+		// A stage ends where the next one starts. The last one ends at pos.
+		endEpoch, endPosition := pos.Epoch, min(pos.Position, stage.Length)
+		if i+1 < len(s.Stages) {
+			endEpoch, endPosition = s.Stages[i+1].Epoch, s.Stages[i+1].Position
+		}
+		start := mix.StageStart(stage.Epoch, stage.Position)
+		end, err := mix.StageEnd(start, endEpoch, endPosition)
+		if err != nil {
+			return nil, err
+		}
+		// atStart(k) and atEnd(k) return the draws from the k-th component up to that moment, with one count per slot.
+		schedule := ordering.NewSchedule(mix, numSlots, evenly, seed)
+		atStart, atEnd := schedule.DrawsBefore(start), schedule.DrawsBefore(end)
+		counts[i] = map[int]int{}
+		for k, id := range ids {
+			counts[i][id] = intmath.Sum(atEnd(k)) - intmath.Sum(atStart(k))
 		}
 	}
-	return sampler.Drawn(stages, numSlots, s.anyActiveOrder(Order.usesStreamingEvenly), seed, pos.Epoch, pos.Position)
+	return counts, nil
 }
 
 // consumption returns the total number of rows consumed from the source, and the number of complete passes over it.

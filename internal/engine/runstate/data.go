@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/shardfeed/shardfeed/internal/engine/lanes"
+	"github.com/shardfeed/shardfeed/internal/engine/ordername"
 	"github.com/shardfeed/shardfeed/internal/engine/view"
 	"github.com/shardfeed/shardfeed/sampler"
 )
@@ -88,7 +89,7 @@ func (d Data) buildSourceOrder(source *view.Set, laneCounts []int) (sampler.Orde
 			lanesOf[s.Set] = laneCounts[i]
 		}
 	}
-	const lanesFromName = 0 // makes ForBatch use the number in a name such as "streaming:64", or else its default
+	const lanesFromName = 0 // makes Parse use the number in a name such as "streaming:64", or else its default
 	// source.Order calls the function for each dataset in the source, and combines the orders. Streaming orders
 	// work on units, which are sets of shards that must be fetched together.
 	return source.Order(func(s *view.Set) (sampler.Order, error) {
@@ -98,10 +99,10 @@ func (d Data) buildSourceOrder(source *view.Set, laneCounts []int) (sampler.Orde
 		case d.Order == Auto:
 			return sampler.StreamingEvenly(s.Sizes().Units, d.Global, lanesOf[s]), nil
 		case strings.HasPrefix(d.Order, "streaming"):
-			return sampler.ForBatch(d.Order, s.Sizes().Units, d.Global, lanesFromName)
+			return ordername.Parse(d.Order, s.Sizes().Units, d.Global, lanesFromName)
 		}
 		// All other orders, including the default, work on single shards.
-		return sampler.ForBatch(cmp.Or(d.Order, "shuffled"), s.Sizes().Shards, d.Global, lanesFromName)
+		return ordername.Parse(cmp.Or(d.Order, "shuffled"), s.Sizes().Shards, d.Global, lanesFromName)
 	})
 }
 

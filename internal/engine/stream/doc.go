@@ -7,11 +7,11 @@
 // is delivered once a training step has received it, and pending until then.
 //
 // The files are divided among a number of lanes. A lane is an endless sequence of shuffled, transformed and perhaps
-// packed rows. Row r of lane l has the sample number l*sampler.LaneRows + r.
+// packed rows. Row r of lane l has the sample number l*endless.LaneRows + r.
 //
 // This package runs the lanes, and produces the row for a given sample number. Other packages do the rest:
 //
-//   - sampler.Endless decides which samples belong to each step.
+//   - endless.Order decides which samples belong to each step.
 //   - shards.Scanner decodes the files.
 //   - Package streamstate stores the choices of a run, such as the number of lanes.
 //   - Package bookmark defines the stored position of a lane.
@@ -44,7 +44,7 @@
 //
 // # Slots and ranks
 //
-// A slot is a fixed part of the global batch (see sampler.Endless). Each lane serves a range of neighboring slots,
+// A slot is a fixed part of the global batch (see endless.Order). Each lane serves a range of neighboring slots,
 // which take its rows in turn. Each rank also reads a range of slots, and opens only the lanes that serve them.
 // The slots do not depend on the number of ranks, so a step has the same rows on any number of ranks. If several
 // ranks share a lane, each produces all of the lane's rows, and uses only those of its own slots.

@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/shardfeed/shardfeed/internal/engine/bookmark"
+	"github.com/shardfeed/shardfeed/internal/engine/endless"
 	"github.com/shardfeed/shardfeed/sampler"
 )
 
@@ -17,7 +18,7 @@ import (
 // exampleRank holds the stream and the sampler of one rank in the package documentation's example.
 type exampleRank struct {
 	*Stream
-	steps *sampler.EndlessRank
+	steps *endless.Rank
 }
 
 // openExample opens the package documentation's example stream once for each rank. If rename is not nil, the stream's
@@ -27,11 +28,11 @@ func openExample(t *testing.T, worldSize int, rename func(string) string) (ranks
 	if rename != nil {
 		cfg.Transform = renameTransform(rename)
 	}
-	order := &sampler.Endless{
+	order := &endless.Order{
 		Slots:   4,
 		Global:  4,
-		Sources: []sampler.EndlessSource{{Lanes: 2}},
-		Stages:  []sampler.EndlessStage{{Length: sampler.LaneRows, Weights: []int{1}}},
+		Sources: []endless.Source{{Lanes: 2}},
+		Stages:  []endless.Stage{{Length: endless.LaneRows, Weights: []int{1}}},
 	}
 	for rank := range worldSize {
 		s := openStream(t, cfg, nil, Order{Lanes: 2, Sequential: true})
@@ -226,7 +227,7 @@ func TestResumeRejectsUnsupportedTransformChanges(t *testing.T) {
 	} {
 		ranks := openExample(t, 2, c.rename)
 		resumeRanks(ranks, 3, c.marks, c.allowChanges)
-		err := ranks[1].Await(t.Context(), sampler.LaneRows+c.row)
+		err := ranks[1].Await(t.Context(), endless.LaneRows+c.row)
 		if err == nil || !strings.Contains(err.Error(), c.want) {
 			t.Errorf("Await returned error %v, want one containing %q", err, c.want)
 		}

@@ -11,7 +11,7 @@ import (
 	"golang.org/x/sync/semaphore"
 
 	"github.com/shardfeed/shardfeed/batch"
-	"github.com/shardfeed/shardfeed/sampler"
+	"github.com/shardfeed/shardfeed/internal/engine/endless"
 )
 
 // writeFiles writes a.jsonl, b.jsonl and so on to a temporary directory, with counts[i] rows in file i. Each row is
@@ -87,7 +87,7 @@ func rowNames(b *batch.Batch) (names []string) {
 // laneSamples returns the sample indices for rows [first, end) of the given lane.
 func laneSamples(lane, first, end int) (samples []int) {
 	for row := first; row < end; row++ {
-		samples = append(samples, lane*sampler.LaneRows+row)
+		samples = append(samples, lane*endless.LaneRows+row)
 	}
 	return samples
 }

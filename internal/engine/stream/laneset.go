@@ -8,8 +8,8 @@ import (
 
 	"golang.org/x/sync/semaphore"
 
+	"github.com/shardfeed/shardfeed/internal/engine/endless"
 	"github.com/shardfeed/shardfeed/internal/storage"
-	"github.com/shardfeed/shardfeed/sampler"
 )
 
 // This file sets up the lanes of a stream. A lane is one of the stream's parallel readers. It reads its own group of
@@ -98,13 +98,13 @@ func (s *Stream) Retry() {
 }
 
 // locateSample returns the lane (parallel reader) that produces sample, and the sample's row number in that lane. A
-// sample index is lane*sampler.LaneRows + row.
+// sample index is lane*endless.LaneRows + row.
 func (s *Stream) locateSample(sample int) (*lane, int, error) {
 	lanes := s.laneSet.Load().lanes
-	number := sample / sampler.LaneRows
+	number := sample / endless.LaneRows
 	if number >= len(lanes) {
 		return nil, 0, fmt.Errorf("pipeline: sample index %d is out of range for stream %s; "+
 			"use only sample indexes that this pipeline produced", sample, s.name)
 	}
-	return lanes[number], sample % sampler.LaneRows, nil
+	return lanes[number], sample % endless.LaneRows, nil
 }

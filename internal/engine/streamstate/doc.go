@@ -24,7 +24,7 @@
 //     streams.
 //   - For each stream, a digest of the names and sizes of its files (digest.go). It is small
 //     for any number of files, but can identify the files that were lost or replaced if they are few.
-//   - The stages (sampler.EndlessStage). Each also determines how many rows a step takes from each slot.
+//   - The stages (endless.Stage). Each also determines how many rows a step takes from each slot.
 //
 // sampler.Cursor.Bookmarks differs between ranks. It is a list of space-separated entries (bookmarks.go): the bookmarks
 // of the rank's lanes, flags for the streams that have changed, and the rank's counts of delivered rows (package
@@ -35,7 +35,7 @@
 // pipeline.Pipeline.Resume delegates to resumeWithStreams (internal/engine/resume_streams.go), which calls [Parse] and then
 // [State.Resume] (resume.go). State.Resume finds the ID of each current source, checks its settings and files
 // (match.go), and appends a stage if necessary (stages.go). It lists the changes, which the pipeline rejects without
-// Config.AllowChanges. [Run.Order] then makes the sampling order, a sampler.Endless. The rank and the world size matter
+// Config.AllowChanges. [Run.Order] then makes the sampling order, a endless.Order. The rank and the world size matter
 // only from here on: Endless.Deal divides the order among the ranks. The stages and the step determine how many rows
 // each lane has delivered. The pipeline hands these numbers and the bookmarks to each stream as a bookmark.ResumeState
 // (internal/engine/resume_lanes.go).

@@ -3,7 +3,7 @@ package streamstate
 import (
 	"fmt"
 
-	"github.com/shardfeed/shardfeed/sampler"
+	"github.com/shardfeed/shardfeed/internal/engine/endless"
 )
 
 // This file changes the number of lanes of a stream when a run resumes. A lane is one of the independent sequences of
@@ -35,7 +35,7 @@ func (r *ResumedRun) updateLanes(cfg RunConfig, component Component) {
 // applyLaneChanges finds the streams whose number of lanes (parallel readers) has changed since the checkpoint, and
 // returns a copy of stage that restarts them. saved holds the checkpoint's sources. If necessary, it also splits the
 // global batch into more parts, updating r.Slots.
-func (r *ResumedRun) applyLaneChanges(cfg RunConfig, saved []Source, stage sampler.EndlessStage) sampler.EndlessStage {
+func (r *ResumedRun) applyLaneChanges(cfg RunConfig, saved []Source, stage endless.Stage) endless.Stage {
 	var changedIDs []int
 	for id := range saved {
 		if r.Sources[id].Lanes != saved[id].Lanes {

@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"github.com/shardfeed/shardfeed/internal/base/fault"
+	"github.com/shardfeed/shardfeed/internal/engine/endless"
 	"github.com/shardfeed/shardfeed/internal/engine/runstate"
 	"github.com/shardfeed/shardfeed/sampler"
 )
@@ -52,7 +53,7 @@ func (s State) Resume(cfg RunConfig, c sampler.Cursor) (ResumedRun, error) {
 	return r, nil
 }
 
-// position is an (epoch, rows consumed in that epoch) pair. It is an array for compatibility with sampler.EndlessStage.
+// position is an (epoch, rows consumed in that epoch) pair. It is an array for compatibility with endless.Stage.
 type position [2]int
 
 func (p position) epoch() int { return p[0] }
@@ -95,7 +96,7 @@ func (s State) allowsBatchSize(batchSize int) bool {
 // recordMixChanges reports whether the mixture weights in newStage or the epoch length newLength differ from the
 // checkpoint, and describes the differences in r.Changes. Weights that were only rescaled count as different, but get
 // no description.
-func (r *ResumedRun) recordMixChanges(newStage sampler.EndlessStage, newLength int) (differ bool) {
+func (r *ResumedRun) recordMixChanges(newStage endless.Stage, newLength int) (differ bool) {
 	savedLength := r.Length
 	saved := r.mix(r.lastStage(), savedLength)
 	current := r.mix(newStage, newLength)
@@ -105,7 +106,7 @@ func (r *ResumedRun) recordMixChanges(newStage sampler.EndlessStage, newLength i
 
 // mix returns the mixture settings in effect during stage: the source names, their weights and the epoch length. A
 // length of 0 means unlimited.
-func (s State) mix(stage sampler.EndlessStage, length int) runstate.Mix {
+func (s State) mix(stage endless.Stage, length int) runstate.Mix {
 	const unlimited = -1 // how a Mix stores an unlimited length
 	m := runstate.Mix{Weights: s.weights(stage), Length: cmp.Or(length, unlimited)}
 	for id, source := range s.Sources {
@@ -115,6 +116,6 @@ func (s State) mix(stage sampler.EndlessStage, length int) runstate.Mix {
 }
 
 // weights returns the mixture weights in stage, padded with zeros for sources that were added to the run later.
-func (s State) weights(stage sampler.EndlessStage) []int {
+func (s State) weights(stage endless.Stage) []int {
 	return append(slices.Clip(stage.Weights), make([]int, len(s.Sources)-len(stage.Weights))...)
 }

@@ -1,10 +1,10 @@
 package streamstate
 
 import (
+	"github.com/shardfeed/shardfeed/internal/engine/endless"
 	"github.com/shardfeed/shardfeed/internal/engine/runstate"
 	"github.com/shardfeed/shardfeed/internal/engine/view"
 	"github.com/shardfeed/shardfeed/internal/storage"
-	"github.com/shardfeed/shardfeed/sampler"
 )
 
 // This file starts a new run with streams and builds its sampling order. Streams may be mixed with indexed datasets,
@@ -47,7 +47,7 @@ func New(cfg RunConfig) (Run, error) {
 		}
 	}
 	r.Length = cfg.epochLength()
-	r.Stages = []sampler.EndlessStage{r.stageFromConfig(cfg)}
+	r.Stages = []endless.Stage{r.stageFromConfig(cfg)}
 	return r, nil
 }
 
@@ -88,8 +88,8 @@ func (cfg RunConfig) epochLength() int {
 // stageFromConfig returns a stage (a period of the run with fixed settings) that has the current mixture weights and
 // epoch length. The caller sets its start position. With DropLast, the epoch length is rounded down to whole batches,
 // and the leftover rows are read in the next epoch.
-func (r *Run) stageFromConfig(cfg RunConfig) sampler.EndlessStage {
-	s := sampler.EndlessStage{Length: cfg.Set.Len(), Weights: make([]int, len(r.Sources))}
+func (r *Run) stageFromConfig(cfg RunConfig) endless.Stage {
+	s := endless.Stage{Length: cfg.Set.Len(), Weights: make([]int, len(r.Sources))}
 	if cfg.DropLast && !cfg.Set.Endless() && s.Length >= cfg.Global {
 		s.Length -= s.Length % cfg.Global
 	}
@@ -101,10 +101,10 @@ func (r *Run) stageFromConfig(cfg RunConfig) sampler.EndlessStage {
 
 // Order builds the run's sampling order. The order has an entry for every source ID, including sources that have been
 // removed.
-func (r Run) Order(cfg RunConfig) (_ *sampler.Endless, err error) {
-	o := &sampler.Endless{Name: r.encode(), Slots: r.Slots, Global: cfg.Global, Stages: r.Stages}
+func (r Run) Order(cfg RunConfig) (_ *endless.Order, err error) {
+	o := &endless.Order{Name: r.encode(), Slots: r.Slots, Global: cfg.Global, Stages: r.Stages}
 	for _, source := range r.Sources {
-		o.Sources = append(o.Sources, sampler.EndlessSource{Lanes: source.Lanes})
+		o.Sources = append(o.Sources, endless.Source{Lanes: source.Lanes})
 	}
 	first := 0 // the current sources get consecutive ranges of sample numbers
 	for _, component := range r.Components {

@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"github.com/shardfeed/shardfeed/internal/base/intmath"
+	"github.com/shardfeed/shardfeed/internal/engine/endless"
 	"github.com/shardfeed/shardfeed/sampler"
 )
 
@@ -22,12 +23,12 @@ import (
 // cfg.Global. tail specifies how an epoch ends if its rows do not divide evenly among the ranks.
 
 // hasFixedBatchSize reports whether stage is valid for only one global batch size, stage.Global.
-func hasFixedBatchSize(stage sampler.EndlessStage) bool { return stage.Global > 0 }
+func hasFixedBatchSize(stage endless.Stage) bool { return stage.Global > 0 }
 
 // updateStages starts a new stage (a period of the run with fixed settings) if the settings in newStage or the batch
 // size require one. pos is the checkpointed position, and mixChanged indicates new mixture weights or a new epoch
 // length. It returns the position at which training continues.
-func (r *ResumedRun) updateStages(cfg RunConfig, tail sampler.Tail, newStage sampler.EndlessStage, pos position, mixChanged bool) position {
+func (r *ResumedRun) updateStages(cfg RunConfig, tail sampler.Tail, newStage endless.Stage, pos position, mixChanged bool) position {
 	last := r.lastStage()
 	sameSettings := !mixChanged && newStage.Length == last.Length && !newStage.Renumbers()
 	// If alignStartRow moves the start forward to a whole step, only a new stage can record that jump.
@@ -79,7 +80,7 @@ func (r *ResumedRun) removeLastStage() (previousEnd position) {
 // withStageStart returns a copy of stage (a period of the run with fixed settings) that starts at pos, rounded up to a
 // batch or epoch boundary if necessary. If the stage works only with the current global batch size, the copy records
 // that size.
-func (r *ResumedRun) withStageStart(cfg RunConfig, tail sampler.Tail, stage sampler.EndlessStage, pos position) sampler.EndlessStage {
+func (r *ResumedRun) withStageStart(cfg RunConfig, tail sampler.Tail, stage endless.Stage, pos position) endless.Stage {
 	startRow := pos.row()
 	if r.needsFixedBatchSize(cfg, tail, stage, pos.row()) {
 		stage.Global = cfg.Global
@@ -96,7 +97,7 @@ func (r *ResumedRun) withStageStart(cfg RunConfig, tail sampler.Tail, stage samp
 // needsFixedBatchSize reports whether the settings in newStage, taking effect at the given row, are valid only for the
 // current global batch size. That is the case if a batch cannot be split into r.Slots equal parts, or if the stage
 // would not start on a batch boundary.
-func (r *ResumedRun) needsFixedBatchSize(cfg RunConfig, tail sampler.Tail, newStage sampler.EndlessStage, row int) bool {
+func (r *ResumedRun) needsFixedBatchSize(cfg RunConfig, tail sampler.Tail, newStage endless.Stage, row int) bool {
 	if cfg.Global%r.Slots != 0 {
 		return true
 	}
@@ -140,7 +141,7 @@ func (cfg RunConfig) alignStartRow(tail sampler.Tail, row int) int {
 
 // appendStage records a change of settings by ending the run's last stage at lastEnd and appending newStage. If the
 // last stage read no rows and restarted no streams, newStage replaces it instead.
-func (r *ResumedRun) appendStage(newStage sampler.EndlessStage, lastEnd position) {
+func (r *ResumedRun) appendStage(newStage endless.Stage, lastEnd position) {
 	last := &r.Stages[len(r.Stages)-1]
 	hasEffect := lastEnd != last.From || last.Renumbers()
 	if !hasEffect {

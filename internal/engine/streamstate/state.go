@@ -9,7 +9,7 @@ import (
 	"strings"
 
 	"github.com/shardfeed/shardfeed/internal/encoding/stablejson"
-	"github.com/shardfeed/shardfeed/sampler"
+	"github.com/shardfeed/shardfeed/internal/engine/endless"
 )
 
 // This file defines and encodes the checkpointed state of a run that reads streams. A stream is divided into lanes,
@@ -19,22 +19,22 @@ import (
 // State holds the settings and history of a training run that reads streams. It is the same on all ranks. Checkpoints
 // store it as JSON, so the encoding must remain compatible.
 type State struct {
-	Slots   int                    `json:"slots"`
-	Length  int                    `json:"length,omitempty"` // the epoch length before DropLast; 0 if unlimited
-	Sources []Source               `json:"sources"`          // every source that the run has ever had, indexed by ID
-	Stages  []sampler.EndlessStage `json:"stages"`
+	Slots   int             `json:"slots"`
+	Length  int             `json:"length,omitempty"` // the epoch length before DropLast; 0 if unlimited
+	Sources []Source        `json:"sources"`          // every source that the run has ever had, indexed by ID
+	Stages  []endless.Stage `json:"stages"`
 	// MixtureIDs lists the IDs of the current sources in mixture order. A source is normally recognized by its name,
 	// or by an index that equals its ID, so MixtureIDs is set only after an unnamed source has moved. It does
 	// not affect the rows, so older releases may ignore it.
 	MixtureIDs []int `json:"mixed,omitempty"`
 }
 
-func (s State) lastStage() sampler.EndlessStage { return s.Stages[len(s.Stages)-1] }
+func (s State) lastStage() endless.Stage { return s.Stages[len(s.Stages)-1] }
 
 // initialSlots returns the number of slots (partitions of the global batch) that the run started with. A resume may add
 // slots, but random-access datasets keep using this number so that their order stays the same.
 func (s State) initialSlots() int {
-	return (&sampler.Endless{Slots: s.Slots, Stages: s.Stages}).FirstSlots()
+	return (&endless.Order{Slots: s.Slots, Stages: s.Stages}).FirstSlots()
 }
 
 // The string sampler.Cursor.Order consists of one of these prefixes and a State as JSON. The oldest format
@@ -66,7 +66,7 @@ func (s State) encode() string {
 // formatPrefix returns the prefix of the oldest checkpoint format that can represent s.
 func (s State) formatPrefix() string {
 	isRepacked := func(source Source) bool { return source.Repacked } // Packing.TooLong has changed
-	lanesChanged := slices.ContainsFunc(s.Stages, sampler.EndlessStage.Renumbers)
+	lanesChanged := slices.ContainsFunc(s.Stages, endless.Stage.Renumbers)
 	if lanesChanged || slices.ContainsFunc(s.Sources, isRepacked) {
 		return format3
 	}
@@ -141,10 +141,10 @@ func (s *State) validate() error {
 	}
 	// Let package sampler validate the slots and stages. It needs only the number of sources, and a global batch size
 	// that the last stage supports. If that stage stores none, one row per slot will do.
-	o := sampler.Endless{
+	o := endless.Order{
 		Slots:   s.Slots,
 		Global:  cmp.Or(s.lastStage().Global, s.Slots),
-		Sources: make([]sampler.EndlessSource, len(s.Sources)),
+		Sources: make([]endless.Source, len(s.Sources)),
 		Stages:  s.Stages,
 	}
 	return o.Validate()

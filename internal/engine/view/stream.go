@@ -9,10 +9,10 @@ import (
 
 	"github.com/shardfeed/shardfeed/internal/base/fault"
 	"github.com/shardfeed/shardfeed/internal/engine/bookmark"
+	"github.com/shardfeed/shardfeed/internal/engine/endless"
 	"github.com/shardfeed/shardfeed/internal/engine/keep"
 	"github.com/shardfeed/shardfeed/internal/engine/stream"
 	"github.com/shardfeed/shardfeed/internal/storage"
-	"github.com/shardfeed/shardfeed/sampler"
 )
 
 // This file integrates streams into the tree of sets. A stream reads files sequentially without counting their
@@ -20,7 +20,7 @@ import (
 // row within it. pack_stream.go packs streams, and streamreader.go reads them.
 
 // endlessLength is the sentinel epoch length of an infinite stream. It exceeds any real length.
-const endlessLength = sampler.LaneRows
+const endlessLength = endless.LaneRows
 
 // OpenStream returns a set with the rows of a stream. length is the number of rows per epoch, or 0 for an
 // endless epoch. The caller must close the result, or the final set that it builds from the result.

@@ -15,9 +15,9 @@ import (
 	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/cli"
 	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/input"
 	"github.com/shardfeed/shardfeed/internal/base/fault"
+	"github.com/shardfeed/shardfeed/internal/engine/ordername"
 	"github.com/shardfeed/shardfeed/internal/remote/redact"
 	"github.com/shardfeed/shardfeed/pipeline"
-	"github.com/shardfeed/shardfeed/sampler"
 	"github.com/shardfeed/shardfeed/shards"
 )
 
@@ -91,7 +91,7 @@ func (d *dataOptions) validate(f *pflag.FlagSet) (err error) {
 	if d.cfg.Order == "streaming:auto" && d.lanes == 0 { // the pipeline chooses the number of lanes
 		return nil
 	}
-	_, err = sampler.ForBatch(d.cfg.Order, nil, 1, d.lanes)
+	_, err = ordername.Parse(d.cfg.Order, nil, 1, d.lanes)
 	if err != nil {
 		return fmt.Errorf("invalid --order %q: %w", d.cfg.Order, err)
 	}

@@ -19,6 +19,7 @@ import (
 	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/input"
 	"github.com/shardfeed/shardfeed/internal/base/fault"
 	"github.com/shardfeed/shardfeed/internal/engine"
+	"github.com/shardfeed/shardfeed/internal/engine/ordername"
 	"github.com/shardfeed/shardfeed/internal/storage"
 	"github.com/shardfeed/shardfeed/sampler"
 )
@@ -168,7 +169,7 @@ func (o *options) prepare() (err error) {
 		if o.sampler.Order, err = o.resolveAutoOrder(); err != nil {
 			return err
 		}
-	} else if o.sampler.Order, err = sampler.ForBatch(o.order, o.rowCountsFor(o.order), max(1, o.sampler.Global), o.lanes); err != nil {
+	} else if o.sampler.Order, err = ordername.Parse(o.order, o.rowCountsFor(o.order), max(1, o.sampler.Global), o.lanes); err != nil {
 		return cli.Usage(err)
 	}
 	if o.sampler.Tail, err = sampler.ParseTail(o.tail); err != nil {
@@ -231,7 +232,7 @@ func (o *options) printReport() error {
 	q := measureQuality(o.sampler, o.epoch, o.rows, bar.Set)
 	for _, name := range []string{"shuffled", "interleaved", "streaming", "sequential"} {
 		d, other := o.sampler, q
-		d.Order, _ = sampler.ForBatch(name, o.rowCountsFor(name), d.Global, 0) // cannot fail for these names
+		d.Order, _ = ordername.Parse(name, o.rowCountsFor(name), d.Global, 0) // cannot fail for these names
 		if d.Order.String() != q.Order {
 			other = measureQuality(d, o.epoch, o.rows, bar.Set)
 		}

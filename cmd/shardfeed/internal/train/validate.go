@@ -7,6 +7,7 @@ import (
 
 	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/train/compare"
 	"github.com/shardfeed/shardfeed/internal/engine"
+	"github.com/shardfeed/shardfeed/internal/engine/ordername"
 	"github.com/shardfeed/shardfeed/sampler"
 )
 
@@ -45,7 +46,7 @@ func (o *options) validate() error {
 	check("first-bucket-mb", o.firstBucket, o.firstBucket > 0 && !math.IsInf(o.firstBucket, 0), "a finite, positive number")
 	check("bucket-mb", o.bucket, o.bucket > 0 && !math.IsInf(o.bucket, 0), "a finite, positive number")
 	check("timeout", o.timeout, o.timeout >= 0, "a non-negative duration such as 30s")
-	_, err := sampler.ForBatch(o.order, nil, 1, o.lanes)
+	_, err := ordername.Parse(o.order, nil, 1, o.lanes)
 	if err != nil && (o.order != engine.StreamingAuto || o.lanes != 0) {
 		errs = append(errs, fmt.Errorf("invalid --order %q: %w", o.order, err))
 	}

@@ -1,9 +1,12 @@
-package sampler
+package endless
 
-import "github.com/shardfeed/shardfeed/internal/base/intmath"
+import (
+	"github.com/shardfeed/shardfeed/internal/base/intmath"
+	"github.com/shardfeed/shardfeed/internal/rows/ordering"
+)
 
-// This file computes how many rows each slot (independent sequence of samples) supplies to the steps of an
-// [EndlessStage]. If a step's rows do not divide evenly, some slots supply an extra row. A number called the step's
+// This file computes how many rows each slot (independent sequence of samples) supplies to the steps of a
+// [Stage]. If a step's rows do not divide evenly, some slots supply an extra row. A number called the step's
 // round says which. With 6 rows and 4 slots, the slots supply 2 1 2 1 rows in round 0, and 1 2 1 2 rows in round 1.
 //
 // A full step has a whole global batch. An epoch may end with a short step, which has fewer rows. The two kinds
@@ -17,14 +20,14 @@ import "github.com/shardfeed/shardfeed/internal/base/intmath"
 
 // partitionStep returns how many rows each slot (independent sample sequence) contributes to the global batch that
 // starts at the given position. The global batch size is a parameter because s.Global may be unset.
-func (s EndlessStage) partitionStep(global, slots int, at epochPos) partition {
+func (s Stage) partitionStep(global, slots int, at epochPos) ordering.Partition {
 	if rowsLeft := s.Length - at.pos; rowsLeft < global { // a short step
-		return partition{items: rowsLeft, parts: slots, round: at.epoch % slots}
+		return ordering.Partition{Items: rowsLeft, Parts: slots, Round: at.epoch % slots}
 	}
 	if !s.rotatesExtraRows() {
-		return partition{items: global, parts: slots}
+		return ordering.Partition{Items: global, Parts: slots}
 	}
-	return partition{items: global, parts: slots, round: s.fullStepRound(at) % slots}
+	return ordering.Partition{Items: global, Parts: slots, Round: s.fullStepRound(at) % slots}
 }
 
 // fullStepRound returns a counter that advances with each full global batch, and determines which slots supply that
@@ -36,7 +39,7 @@ func (s EndlessStage) partitionStep(global, slots int, at epochPos) partition {
 //	0       16         3      after a full step
 //	1       0          3      after a short step, which does not count
 //	1       6          4      after a full step
-func (s EndlessStage) fullStepRound(at epochPos) int {
+func (s Stage) fullStepRound(at epochPos) int {
 	if s.beginsAfter(at) {
 		return 0
 	}
@@ -54,7 +57,7 @@ func (s EndlessStage) fullStepRound(at epochPos) int {
 
 // rowsReadBySlot returns the number of rows that a slot (share of the global batch) reads from the start of this stage
 // of the run up to the given position.
-func (s EndlessStage) rowsReadBySlot(totalSlots, slot int, at epochPos) int {
+func (s Stage) rowsReadBySlot(totalSlots, slot int, at epochPos) int {
 	if s.beginsAfter(at) {
 		return 0
 	}
@@ -81,7 +84,7 @@ func (s EndlessStage) rowsReadBySlot(totalSlots, slot int, at epochPos) int {
 // rowsInRounds returns the number of rows assigned to slot during rounds [firstRound, endRound), when each round
 // distributes rowsPerRound rows as evenly as possible over all slots.
 func rowsInRounds(rowsPerRound, slots, slot, firstRound, endRound int) int {
-	atFirst := partition{items: rowsPerRound, parts: slots, round: firstRound}
-	atEnd := partition{items: rowsPerRound, parts: slots, round: endRound}
-	return atEnd.itemsInEarlierRounds(slot) - atFirst.itemsInEarlierRounds(slot)
+	atFirst := ordering.Partition{Items: rowsPerRound, Parts: slots, Round: firstRound}
+	atEnd := ordering.Partition{Items: rowsPerRound, Parts: slots, Round: endRound}
+	return atEnd.ItemsInEarlierRounds(slot) - atFirst.ItemsInEarlierRounds(slot)
 }

@@ -1,19 +1,22 @@
-package sampler
+// Package endless implements the sampling order for streams, whose rows are not counted in advance. The comment of
+// package sampler explains slots, lanes, stages and bookmarks with an example.
+package endless
 
 import (
 	"fmt"
 	"math"
 	"slices"
+
+	"github.com/shardfeed/shardfeed/internal/rows/ordering"
+	"github.com/shardfeed/shardfeed/sampler"
 )
 
-// LaneRows is the maximum number of rows in one lane of a stream (see [Endless]). Row r of lane l has
+// LaneRows is the maximum number of rows in one lane of a stream (see [Order]). Row r of lane l has
 // the sample index l·LaneRows+r. LaneRows also serves as the length of an unbounded epoch.
-//
-// Deprecated: This is shardfeed's own plumbing. It keeps working, but programs don't need it.
 const LaneRows = math.MaxInt>>23 + 1 // 2⁴⁰ on 64-bit platforms
 
-// Endless is the sampling order for streams: files that are read sequentially, without knowing their row
-// counts. Programs should use pipeline.Stream instead. Rows flow from lanes through slots to ranks:
+// Order is the sampling order for streams: files that are read sequentially, without knowing their row
+// counts. Rows flow from lanes through slots to ranks:
 //
 //   - A lane is a sequence of a stream's files that are read one after another.
 //   - A slot is an infinite sequence of samples. It mixes the sources by weight, and always takes
@@ -22,42 +25,38 @@ const LaneRows = math.MaxInt>>23 + 1 // 2⁴⁰ on 64-bit platforms
 //     range of slots, so it only opens the lanes behind them.
 //
 // Each epoch continues where the previous one ended. When settings such as the weights change, the run
-// starts a new stage; see [EndlessStage].
-//
-// Deprecated: This is shardfeed's own plumbing. It keeps working, but programs don't need it.
-type Endless struct {
+// starts a new stage; see [Stage].
+type Order struct {
 	Name    string // the result of String
-	Slots   int    // number of slots in the last stage; must divide Global unless EndlessStage.Global is set
+	Slots   int    // number of slots in the last stage; must divide Global unless Stage.Global is set
 	Global  int    // global batch size
-	Sources []EndlessSource
+	Sources []Source
 	// Stages is the history of the run, ending with the current stage. Positions before the start
 	// of the current stage map to sample -1.
-	Stages []EndlessStage
+	Stages []Stage
 }
 
-// EndlessSource is a stream or a dataset of known size. A source that is no longer read may be the zero value.
-//
-// Deprecated: This is shardfeed's own plumbing. It keeps working, but programs don't need it.
-type EndlessSource struct {
-	First int   // offset added to the source's sample indices
-	Lanes int   // number of lanes, if the source is a stream
-	Order Order // sampling order, if the source is a dataset; it is read epoch after epoch
+// Source is a stream or a dataset of known size. A source that is no longer read may be the zero value.
+type Source struct {
+	First int           // offset added to the source's sample indices
+	Lanes int           // number of lanes, if the source is a stream
+	Order sampler.Order // sampling order, if the source is a dataset; it is read epoch after epoch
 }
 
 // currentStage returns the settings now in effect, which are the last entry of o.Stages.
-func (o *Endless) currentStage() EndlessStage { return o.Stages[len(o.Stages)-1] }
+func (o *Order) currentStage() Stage { return o.Stages[len(o.Stages)-1] }
 
 // Len returns the length of an epoch.
-func (o *Endless) Len() int { return o.currentStage().Length }
+func (o *Order) Len() int { return o.currentStage().Length }
 
 // String returns Name.
-func (o *Endless) String() string { return o.Name }
+func (o *Order) String() string { return o.Name }
 
 // Epoch returns the sample at each position.
-func (o *Endless) Epoch(seed uint64, epoch int) func(pos int) int {
-	everything := o.Deal(seed, 0, 1, Uneven) // the share of a single rank
+func (o *Order) Epoch(seed uint64, epoch int) func(pos int) int {
+	everything := o.Deal(seed, 0, 1, sampler.Uneven) // the share of a single rank
 	return func(pos int) int {
-		checkPosition(pos, o.Len())
+		ordering.CheckPosition(pos, o.Len())
 		stage := o.currentStage()
 		if stage.beginsAfter(epochPos{epoch, pos}) {
 			return -1
@@ -71,7 +70,7 @@ func (o *Endless) Epoch(seed uint64, epoch int) func(pos int) int {
 }
 
 // FirstSlots returns the number of slots before any stage has split them.
-func (o *Endless) FirstSlots() int {
+func (o *Order) FirstSlots() int {
 	slots := o.Slots
 	for _, stage := range o.Stages {
 		slots /= max(1, stage.Split)
@@ -80,7 +79,7 @@ func (o *Endless) FirstSlots() int {
 }
 
 // Validate returns an error if the fields are inconsistent, as they may be if they come from a corrupt cursor.
-func (o *Endless) Validate() error {
+func (o *Order) Validate() error {
 	if o.Slots < 1 || len(o.Stages) == 0 {
 		return fmt.Errorf("sampler: cannot resume the stream because the checkpoint is incomplete or corrupt: "+
 			"its Slots field is %d and it lists %d stages, but both must be at least 1", o.Slots, len(o.Stages))
@@ -100,13 +99,13 @@ func (o *Endless) Validate() error {
 	return nil
 }
 
-// The next three methods implement the interface slotted, so that Distributed gives each rank a contiguous range of
-// every step.
+// The next three methods implement the interface ordering.Slotted, so that sampler.Distributed gives each rank a
+// contiguous range of every step.
 
-func (o *Endless) rowsPerStep() int { return o.Global }
+func (o *Order) RowsPerStep() int { return o.Global }
 
-func (o *Endless) streamsEvenly() bool { return false }
+func (o *Order) StreamsEvenly() bool { return false }
 
-func (o *Endless) slotSequences(uint64) slotLookup {
-	panic("sampler: a sampling order of type Endless cannot be combined with other orders in a mixture")
+func (o *Order) SlotSequences(uint64) ordering.SlotLookup {
+	panic("sampler: a sampling order for streams cannot be combined with other orders in a mixture")
 }

@@ -1,15 +1,15 @@
-package sampler
+package ordering
 
 import "slices"
 
-// A mixingTree interleaves the datasets of a mixture by weight. It is a binary tree with one leaf per dataset, in which
+// A MixingTree interleaves the datasets of a mixture by weight. It is a binary tree with one leaf per dataset, in which
 // each inner node alternates between its two children in proportion to their weights.
-type mixingTree struct {
+type MixingTree struct {
 	root   *treeNode
 	leaves []*treeNode // indexed by dataset
 }
 
-// A treeNode is a leaf or an inner node of a mixingTree.
+// A treeNode is a leaf or an inner node of a MixingTree.
 //
 // An inner node gives each slot (row of the global batch) a phase, from 0 to weight-1, which shifts its pattern. For
 // example, if the children have weights 1 and 2, phase 0 gives the pattern right right left, and phase 2 gives left
@@ -32,9 +32,9 @@ func (n *treeNode) leftCount(phase, k int) int {
 	return mulAddDiv(k, n.left.weight, phase, n.weight) // (k*left.weight + phase) / weight
 }
 
-// pick returns the mixture component (dataset) that supplies the k-th sample of a batch slot, and the number of earlier
+// Pick returns the mixture component (dataset) that supplies the k-th sample of a batch slot, and the number of earlier
 // samples that the slot drew from that component.
-func (t mixingTree) pick(slot, k int) (component, earlier int) {
+func (t MixingTree) Pick(slot, k int) (component, earlier int) {
 	node := t.root
 	earlier = k // the number of the slot's earlier samples that came from node
 	for node.left != nil {
@@ -49,9 +49,9 @@ func (t mixingTree) pick(slot, k int) (component, earlier int) {
 	return node.component, earlier
 }
 
-// componentCounts returns how many samples each batch slot has drawn from one component (dataset) of the mixture, given
+// ComponentCounts returns how many samples each batch slot has drawn from one component (dataset) of the mixture, given
 // the slots' totals over all components.
-func (t mixingTree) componentCounts(component int, totals []int) []int {
+func (t MixingTree) ComponentCounts(component int, totals []int) []int {
 	counts := slices.Clone(totals)
 	t.leaves[component].restrictToSubtree(counts)
 	return counts

@@ -1,12 +1,13 @@
-package sampler
+package endless
 
 import (
 	"slices"
 
 	"github.com/shardfeed/shardfeed/internal/base/intmath"
+	"github.com/shardfeed/shardfeed/internal/rows/ordering"
 )
 
-// EndlessStage is a period of an [Endless] run during which the epoch length and the sources' weights are constant.
+// Stage is a period of an [Order] during which the epoch length and the sources' weights are constant.
 //
 // The run reads from several slots, each of which is an independent sequence of samples. Every training step takes
 // its global batch from these slots. The stage decides how many rows each slot supplies, in one of two modes.
@@ -19,9 +20,7 @@ import (
 //
 // In both modes, an epoch may end with a short step, which has less than a full batch. The slots take turns
 // supplying that step's extra rows too, from one epoch to the next.
-//
-// Deprecated: This is shardfeed's own plumbing. It keeps working, but programs don't need it.
-type EndlessStage struct {
+type Stage struct {
 	Length  int   `json:"rows,omitempty"`    // number of samples in an epoch
 	Weights []int `json:"weights,omitempty"` // weight of each source; sources added later have no entry
 
@@ -39,18 +38,18 @@ type EndlessStage struct {
 	// They take the old slot's remaining rows round-robin.
 	Split int `json:"split,omitempty"`
 	// Restarts lists the sources whose files are redistributed among the slots at the start of the stage, after
-	// any Split. Their rows are then numbered from 0 again. The entries are indices into Endless.Sources.
+	// any Split. Their rows are then numbered from 0 again. The entries are indices into Order.Sources.
 	Restarts []int `json:"restarts,omitempty"`
 }
 
 // An epochPos is a point in a run: an epoch, and a row position within it. The exported API uses [2]int instead.
 type epochPos struct{ epoch, pos int }
 
-func (s EndlessStage) start() epochPos { return epochPos{s.From[0], s.From[1]} }
-func (s EndlessStage) end() epochPos   { return epochPos{s.To[0], s.To[1]} }
+func (s Stage) start() epochPos { return epochPos{s.From[0], s.From[1]} }
+func (s Stage) end() epochPos   { return epochPos{s.To[0], s.To[1]} }
 
 // beginsAfter reports whether the stage starts after the given epoch and position.
-func (s EndlessStage) beginsAfter(at epochPos) bool {
+func (s Stage) beginsAfter(at epochPos) bool {
 	start := s.start()
 	if start.epoch != at.epoch {
 		return start.epoch > at.epoch
@@ -60,31 +59,31 @@ func (s EndlessStage) beginsAfter(at epochPos) bool {
 
 // rotatesExtraRows reports whether the global batch may be divided unevenly among the slots (independent sample
 // sequences) during this stage of the run. If so, the slots take turns supplying the extra rows.
-func (s EndlessStage) rotatesExtraRows() bool { return s.Global != 0 }
+func (s Stage) rotatesExtraRows() bool { return s.Global != 0 }
 
 // Renumbers reports whether the stage changes how rows are numbered, by splitting the slots or restarting a source.
-func (s EndlessStage) Renumbers() bool { return s.Split > 1 || len(s.Restarts) > 0 }
+func (s Stage) Renumbers() bool { return s.Split > 1 || len(s.Restarts) > 0 }
 
 // Continues reports whether s picks up the previous stage's mixing pattern where it stopped. That pattern is the
 // order in which a slot reads the sources, such as A A B A A B for the weights 2 and 1. Starting it over adds
 // a rounding error to each source's share, but is necessary if the weights or the row numbers change.
 //
 // Between two stages in the fixed mode, the pattern always starts over, because existing checkpoints rely on that.
-func (s EndlessStage) Continues(before EndlessStage) bool {
+func (s Stage) Continues(before Stage) bool {
 	eitherRotates := s.rotatesExtraRows() || before.rotatesExtraRows()
 	return eitherRotates && slices.Equal(s.Weights, before.Weights) && !s.Renumbers()
 }
 
 // Position returns the {epoch, position} at which a step starts, for the given global batch size. A step past
 // the end of the epoch maps to the start of the next one. A step before the stage maps to a position before From.
-func (s EndlessStage) Position(global, epoch, step int) [2]int {
+func (s Stage) Position(global, epoch, step int) [2]int {
 	at := s.stepStart(global, epoch, step)
 	return [2]int{at.epoch, at.pos}
 }
 
 // stepStart returns the position of the first row of a training step, given the global batch size. A step past the end
 // of the epoch maps to the start of the next epoch.
-func (s EndlessStage) stepStart(global, epoch, step int) epochPos {
+func (s Stage) stepStart(global, epoch, step int) epochPos {
 	if step >= intmath.CeilDiv(s.Length, global) {
 		return epochPos{epoch + 1, 0}
 	}
@@ -92,7 +91,7 @@ func (s EndlessStage) stepStart(global, epoch, step int) epochPos {
 }
 
 // Step is the inverse of Position within an epoch.
-func (s EndlessStage) Step(global int, at [2]int) int {
+func (s Stage) Step(global int, at [2]int) int {
 	epoch, pos := at[0], at[1]
 	return intmath.CeilDiv(pos-s.stepOffset(epoch), global)
 }
@@ -106,7 +105,7 @@ func (s EndlessStage) Step(global int, at [2]int) int {
 //	step             0   1   2   3
 //	usual position   0   6  12  18
 //	moved position   -   -  10  16
-func (s EndlessStage) stepOffset(epoch int) int {
+func (s Stage) stepOffset(epoch int) int {
 	start := s.start()
 	if !s.rotatesExtraRows() || epoch != start.epoch {
 		return 0
@@ -117,7 +116,7 @@ func (s EndlessStage) stepOffset(epoch int) int {
 }
 
 // supportsBatchSize reports whether the stage can be read with the given global batch size.
-func (s EndlessStage) supportsBatchSize(global, slots int) bool {
+func (s Stage) supportsBatchSize(global, slots int) bool {
 	if !s.rotatesExtraRows() {
 		return global%slots == 0
 	}
@@ -125,7 +124,7 @@ func (s EndlessStage) supportsBatchSize(global, slots int) bool {
 }
 
 // valid reports whether all fields are in range for the given numbers of slots and sources.
-func (s EndlessStage) valid(slots, sources int) bool {
+func (s Stage) valid(slots, sources int) bool {
 	inRange := func(n, low, high int) bool { return low <= n && n <= high }
 	const maxRows = LaneRows // limits every row count, including the total of the completed epochs
 	if !inRange(s.Length, 1, maxRows) || !inRange(s.Global, 0, maxRows) {
@@ -148,9 +147,9 @@ func (s EndlessStage) valid(slots, sources int) bool {
 		}
 	}
 	for _, weight := range s.Weights {
-		if !inRange(weight, 0, maxWeights) {
+		if !inRange(weight, 0, ordering.MaxWeights) {
 			return false
 		}
 	}
-	return len(s.Weights) <= sources && inRange(intmath.Sum(s.Weights), 1, maxWeights)
+	return len(s.Weights) <= sources && inRange(intmath.Sum(s.Weights), 1, ordering.MaxWeights)
 }

@@ -1,8 +1,8 @@
-package sampler
+package ordering
 
 import "math/rand/v2"
 
-// This file interleaves the components (datasets) of a [Mixture] within one round, a stretch of a few thousand
+// This file interleaves the components (datasets) of a [Mix] within one round, a stretch of a few thousand
 // positions. At every position, each component must be within rounding of its exact share.
 //
 // That gives each sample a window of allowed positions. For a component with share 1/3, sample 0 must be at
@@ -13,14 +13,14 @@ import "math/rand/v2"
 
 // interleave returns the first n entries of a sequence that mixes count(c) samples from each dataset c. Every prefix of
 // the sequence matches the datasets' weights, up to rounding. If random is nil, the order is not randomized.
-func (o *mixture) interleave(n int, count func(c *component) int, random *rand.Rand) []patternEntry {
+func (o *Mix) interleave(n int, count func(c *component) int, random *rand.Rand) []patternEntry {
 	roundLen := 0
 	for _, c := range o.components {
 		roundLen += count(c)
 	}
 	candidates := make([]candidate, len(o.components))
 	for i, c := range o.components {
-		candidates[i] = candidate{weight: c.Weight, totalWeight: o.totalWeight, count: count(c), roundLen: roundLen}
+		candidates[i] = candidate{weight: c.weight, totalWeight: o.totalWeight, count: count(c), roundLen: roundLen}
 		candidates[i].advanceTo(0, random)
 	}
 	slack := newSlackTable(candidates, roundLen) // the number of spare positions before each deadline

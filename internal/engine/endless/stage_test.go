@@ -1,10 +1,11 @@
-package sampler_test
+package endless_test
 
 import (
 	"math/rand/v2"
 	"slices"
 	"testing"
 
+	"github.com/shardfeed/shardfeed/internal/engine/endless"
 	"github.com/shardfeed/shardfeed/internal/testsupport/long"
 	"github.com/shardfeed/shardfeed/sampler"
 )
@@ -26,20 +27,20 @@ func TestEndlessContinuesAfterBatchSizeChange(t *testing.T) {
 	for seed := range long.Pick[uint64](t, 300, 50) {
 		random := rand.New(rand.NewPCG(seed, 1))
 		slots, length := 1+random.IntN(8), 1+random.IntN(60)
-		o := &sampler.Endless{Slots: slots, Global: slots}
+		o := &endless.Order{Slots: slots, Global: slots}
 		var weights []int
 		for id := range 1 + random.IntN(3) {
-			o.Sources = append(o.Sources, sampler.EndlessSource{First: id * 16 * sampler.LaneRows, Lanes: 1 + random.IntN(10)})
+			o.Sources = append(o.Sources, endless.Source{First: id * 16 * endless.LaneRows, Lanes: 1 + random.IntN(10)})
 			weights = append(weights, 1+random.IntN(5))
 		}
 		plain := *o
-		plain.Stages = []sampler.EndlessStage{{Length: sampler.LaneRows, Weights: weights}}
+		plain.Stages = []endless.Stage{{Length: endless.LaneRows, Weights: weights}}
 		unbroken := plain.Deal(seed, 0, 1, sampler.Pad)
 		given, seen := make([]int, slots), map[int]bool{}
 		epoch, position := 0, 0
 		for range 6 {
 			o.Global = 1 + random.IntN(20)
-			o.Stages = append(o.Stages, sampler.EndlessStage{Length: length, Weights: weights, Global: o.Global, From: [2]int{epoch, position}})
+			o.Stages = append(o.Stages, endless.Stage{Length: length, Weights: weights, Global: o.Global, From: [2]int{epoch, position}})
 			if err := o.Validate(); err != nil {
 				t.Fatal(err)
 			}
@@ -90,11 +91,11 @@ func TestEndlessContinuesAfterBatchSizeChange(t *testing.T) {
 
 // checkLowWaterMarks checks that the first passed[source][lane] rows of each lane are all in seen, the set of samples
 // read so far.
-func checkLowWaterMarks(t *testing.T, o *sampler.Endless, passed [][]int, seen map[int]bool) {
+func checkLowWaterMarks(t *testing.T, o *endless.Order, passed [][]int, seen map[int]bool) {
 	for id, lanes := range passed {
 		for lane, rows := range lanes {
 			for row := range rows {
-				if !seen[o.Sources[id].First+lane*sampler.LaneRows+row] {
+				if !seen[o.Sources[id].First+lane*endless.LaneRows+row] {
 					t.Fatalf("%+v: Passed includes row %d of lane %d, which was not read", o, row, lane)
 				}
 			}
@@ -104,7 +105,7 @@ func checkLowWaterMarks(t *testing.T, o *sampler.Endless, passed [][]int, seen m
 
 // checkBatchSizes checks that each rank receives exactly its per-rank batch size in a full step, and at most that
 // many rows in a partial step.
-func checkBatchSizes(t *testing.T, o *sampler.Endless, seed uint64, world, epoch, index, rows int) {
+func checkBatchSizes(t *testing.T, o *endless.Order, seed uint64, world, epoch, index, rows int) {
 	for rank := range world {
 		size, share := len(o.Deal(seed, rank, world, sampler.Pad).Step(epoch, index).Samples), sampler.PerRank(o.Global, world, rank)
 		if size > share || size < share && rows == o.Global {
@@ -115,8 +116,8 @@ func checkBatchSizes(t *testing.T, o *sampler.Endless, seed uint64, world, epoch
 
 func TestEndlessRanksShareFewLanesAtAnyBatchSize(t *testing.T) {
 	for _, global := range []int{7, 21, 63, 448, 1000} {
-		o := &sampler.Endless{Slots: 64, Global: global, Sources: []sampler.EndlessSource{{Lanes: 64}}}
-		o.Stages = []sampler.EndlessStage{{Length: sampler.LaneRows, Weights: []int{1}, Global: global}}
+		o := &endless.Order{Slots: 64, Global: global, Sources: []endless.Source{{Lanes: 64}}}
+		o.Stages = []endless.Stage{{Length: endless.LaneRows, Weights: []int{1}, Global: global}}
 		read := 0
 		for rank := range 7 {
 			first, end := o.Deal(0, rank, 7, sampler.Pad).Lanes(64)
@@ -130,9 +131,9 @@ func TestEndlessRanksShareFewLanesAtAnyBatchSize(t *testing.T) {
 
 // The table under "Slots, lanes, stages and bookmarks" in the package comment is correct on 2 and on 4 ranks.
 func TestEndlessMatchesPackageDocExample(t *testing.T) {
-	const a, b, c = 0, sampler.LaneRows, 2 * sampler.LaneRows // the first sample of each lane
-	sources := []sampler.EndlessSource{{Lanes: 2}, {First: c, Lanes: 1}}
-	stages := []sampler.EndlessStage{
+	const a, b, c = 0, endless.LaneRows, 2 * endless.LaneRows // the first sample of each lane
+	sources := []endless.Source{{Lanes: 2}, {First: c, Lanes: 1}}
+	stages := []endless.Stage{
 		{Length: 400, Weights: []int{1}, To: [2]int{0, 8}},
 		{Length: 400, Weights: []int{1, 1}, From: [2]int{0, 8}},
 	}
@@ -142,7 +143,7 @@ func TestEndlessMatchesPackageDocExample(t *testing.T) {
 		{a + 4, a + 5, c + 2, c + 3},
 		{c, c + 1, b + 4, b + 5},
 	} {
-		o := &sampler.Endless{Slots: 4, Global: 4, Sources: sources, Stages: stages[:1+step/2]}
+		o := &endless.Order{Slots: 4, Global: 4, Sources: sources, Stages: stages[:1+step/2]}
 		for _, world := range []int{2, 4} {
 			var got []int
 			for rank := range world {

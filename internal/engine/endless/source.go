@@ -1,12 +1,13 @@
-package sampler
+package endless
 
 import (
 	"slices"
 
 	"github.com/shardfeed/shardfeed/internal/base/intmath"
+	"github.com/shardfeed/shardfeed/internal/rows/ordering"
 )
 
-// A sourceProgress assigns the samples of one source to the slots of an [Endless] order, and tracks how many each slot
+// A sourceProgress assigns the samples of one source to the slots of an [Order], and tracks how many each slot
 // has read. A slot is an independent sequence of samples that fills a fixed share of every global batch.
 //
 // The source is first divided among the slots that exist when it starts: the original slots. The run may
@@ -16,22 +17,22 @@ import (
 //
 // The caller counts the rows that are read, and adds them to priorRows when the sources' weights or the slots change.
 type sourceProgress struct {
-	sample          slotLookup  // returns the k-th sample of a current slot
-	priorRows       []int       // rows that each current slot had read at the last such change
-	splits          []slotSplit // the splits since the source started or restarted, oldest first
-	rowsBeforeReset int         // total rows read before the last split or restart
+	sample          ordering.SlotLookup // returns the k-th sample of a current slot
+	priorRows       []int               // rows that each current slot had read at the last such change
+	splits          []slotSplit         // the splits since the source started or restarted, oldest first
+	rowsBeforeReset int                 // total rows read before the last split or restart
 }
 
 // A slotSplit records how far each batch slot had read when a resumed run subdivided the slots.
 type slotSplit struct {
-	parts  int        // number of new slots per old slot
-	counts []int      // rows that each old slot had read
-	sample slotLookup // returns the k-th sample of an old slot
+	parts  int                 // number of new slots per old slot
+	counts []int               // rows that each old slot had read
+	sample ordering.SlotLookup // returns the k-th sample of an old slot
 }
 
 // restart rewinds the data source to its beginning, keeping only the total number of rows read so far. From then on,
 // the source is divided among the given number of batch slots, and sampleAt looks up each slot's samples.
-func (p *sourceProgress) restart(sampleAt slotLookup, slots int) {
+func (p *sourceProgress) restart(sampleAt ordering.SlotLookup, slots int) {
 	*p = sourceProgress{
 		sample:          sampleAt,
 		priorRows:       make([]int, slots),
@@ -80,7 +81,7 @@ func (p *sourceProgress) lowWaterMark(counts []int, visitExtra func(sample int))
 
 // minRowsRead returns the minimum of counts, which holds the number of rows read by each batch slot. If visitExtra is
 // not nil, it is called for every sample that a slot has read beyond that minimum, as looked up by sampleAt.
-func minRowsRead(counts []int, sampleAt slotLookup, visitExtra func(sample int)) int {
+func minRowsRead(counts []int, sampleAt ordering.SlotLookup, visitExtra func(sample int)) int {
 	shortest := slices.Min(counts)
 	if visitExtra == nil {
 		return shortest

@@ -1,17 +1,19 @@
-package sampler
+package endless
 
 import (
 	"iter"
 	"slices"
+
+	"github.com/shardfeed/shardfeed/internal/rows/ordering"
 )
 
-// An endlessState holds the read positions of an [Endless] order at the start of a stage, which is a part of the run
+// A stageState holds the read positions of an [Order] at the start of a stage, which is a part of the run
 // with fixed settings. The state is not saved in checkpoints, but rebuilt by replaying the earlier stages.
 //
 // Each slot (an independent sequence of samples) reads the sources in a pattern that follows their weights,
 // such as A A B A A B. A pattern may continue through several stages. So the rows that a slot has read are
 // counted in two places: rowsInPattern has those of the current pattern, and each source's priorRows has the rest.
-type endlessState struct {
+type stageState struct {
 	pattern       sourcePattern
 	rowsInPattern []int            // indexed by slot
 	sources       []sourceProgress // indexed by source; each maps a slot's rows to the source's sample indices
@@ -19,9 +21,9 @@ type endlessState struct {
 
 // replay reconstructs each data source's read position at the start of the current stage, by counting the rows that the
 // earlier stages of the run consumed.
-func (o *Endless) replay(seed uint64) endlessState {
+func (o *Order) replay(seed uint64) stageState {
 	slots := o.FirstSlots()
-	s := endlessState{rowsInPattern: make([]int, slots), sources: make([]sourceProgress, len(o.Sources))}
+	s := stageState{rowsInPattern: make([]int, slots), sources: make([]sourceProgress, len(o.Sources))}
 	for id := range o.Sources {
 		s.restartSource(id, o.Sources[id], seed)
 	}
@@ -43,18 +45,18 @@ func (o *Endless) replay(seed uint64) endlessState {
 	return s
 }
 
-func (s *endlessState) slots() int { return len(s.rowsInPattern) }
+func (s *stageState) slots() int { return len(s.rowsInPattern) }
 
 // restartSource rewinds the data source with the given id to its first row, and redistributes its samples over the
 // current batch slots.
-func (s *endlessState) restartSource(id int, source EndlessSource, seed uint64) {
-	samples := source.slotSequences(sourceSeed(uint64(id), seed), s.slots())
+func (s *stageState) restartSource(id int, source Source, seed uint64) {
+	samples := source.SlotSequences(ordering.SourceSeed(uint64(id), seed), s.slots())
 	s.sources[id].restart(samples, s.slots())
 }
 
 // splitSlots subdivides each slot (share of the global batch) into the given number of parts. Each new slot starts at
 // the beginning of the pattern that interleaves the data sources.
-func (s *endlessState) splitSlots(parts int) {
+func (s *stageState) splitSlots(parts int) {
 	s.rowsInPattern = make([]int, s.slots()*parts)
 	for id := range s.sources {
 		s.sources[id].split(parts)
@@ -62,7 +64,7 @@ func (s *endlessState) splitSlots(parts int) {
 }
 
 // advancePast advances each batch slot's read position by the number of rows that it read in the completed stage.
-func (s *endlessState) advancePast(stage EndlessStage) {
+func (s *stageState) advancePast(stage Stage) {
 	for slot := range s.rowsInPattern {
 		s.rowsInPattern[slot] += stage.rowsReadBySlot(s.slots(), slot, stage.end())
 	}
@@ -70,7 +72,7 @@ func (s *endlessState) advancePast(stage EndlessStage) {
 
 // flushCounts adds the rows read since the last flush to the running totals of their data sources. pattern is the order
 // in which the sources were interleaved, which determines where each row came from.
-func (s *endlessState) flushCounts(pattern sourcePattern) {
+func (s *stageState) flushCounts(pattern sourcePattern) {
 	for source, rows := range pattern.rowsBySource(s.rowsInPattern) {
 		addTo(s.sources[source].priorRows, rows)
 	}
@@ -78,7 +80,7 @@ func (s *endlessState) flushCounts(pattern sourcePattern) {
 }
 
 // sample returns the data source and sample index of the k-th row that a batch slot reads in the current stage.
-func (s *endlessState) sample(slot, k int) (source, sample int) {
+func (s *stageState) sample(slot, k int) (source, sample int) {
 	source, earlierInPattern := s.pattern.pick(slot, s.rowsInPattern[slot]+k)
 	progress := &s.sources[source]
 	return source, progress.sample(slot, progress.priorRows[slot]+earlierInPattern)
@@ -86,7 +88,7 @@ func (s *endlessState) sample(slot, k int) (source, sample int) {
 
 // rowsRead returns the cumulative number of rows read, indexed by data source and then by batch slot. rowsInStage holds
 // the number of rows that each slot has read, from all sources, in the current stage.
-func (s *endlessState) rowsRead(rowsInStage []int) [][]int {
+func (s *stageState) rowsRead(rowsInStage []int) [][]int {
 	rowsInPattern := slices.Clone(s.rowsInPattern)
 	addTo(rowsInPattern, rowsInStage)
 	counts := make([][]int, len(s.sources))
@@ -108,8 +110,8 @@ func addTo(sums, counts []int) {
 
 // A sourcePattern interleaves data sources in proportion to their weights, such as A A B A A B for weights 2 and 1.
 type sourcePattern struct {
-	tree    mixingTree // has one leaf for each source with a positive weight
-	sources []int      // maps a leaf index to its source index
+	tree    ordering.MixingTree // has one leaf for each source with a positive weight
+	sources []int               // maps a leaf index to its source index
 }
 
 func newSourcePattern(weights []int, slots int, seed uint64) (p sourcePattern) {
@@ -121,14 +123,14 @@ func newSourcePattern(weights []int, slots int, seed uint64) (p sourcePattern) {
 		}
 	}
 	const noEpochLength = 0 // the pattern continues across epochs
-	p.tree = newMixingTree(positiveWeights, slots, strideByHeight, newMixingTreeRand(noEpochLength, seed))
+	p.tree = ordering.NewMixingTree(positiveWeights, slots, ordering.StrideByHeight, ordering.NewMixingTreeRand(noEpochLength, seed))
 	return p
 }
 
 // pick returns the data source that supplies the k-th row of a batch slot, and the number of earlier rows that the slot
 // took from that source.
 func (p sourcePattern) pick(slot, k int) (source, earlier int) {
-	leaf, earlier := p.tree.pick(slot, k)
+	leaf, earlier := p.tree.Pick(slot, k)
 	return p.sources[leaf], earlier
 }
 
@@ -137,7 +139,7 @@ func (p sourcePattern) pick(slot, k int) (source, earlier int) {
 func (p sourcePattern) rowsBySource(rows []int) iter.Seq2[int, []int] {
 	return func(yield func(int, []int) bool) {
 		for leaf, source := range p.sources {
-			if !yield(source, p.tree.componentCounts(leaf, rows)) {
+			if !yield(source, p.tree.ComponentCounts(leaf, rows)) {
 				return
 			}
 		}
