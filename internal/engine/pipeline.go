@@ -27,9 +27,10 @@ type Pipeline struct {
 	epoch       atomic.Int64  // the epoch that Steps and Sampler describe
 
 	// Reading has three layers, each of which calls the next.
-	loader  *loader.Loader[*batch.Batch] // reads several steps ahead, in parallel
-	skipper *skippingReader              // replaces the unreadable samples of a step
-	batches batchReader                  // copies the rows of a step into a batch
+	loader   *loader.Loader[*batch.Batch] // reads several steps ahead, in parallel
+	external externalStats                // the statistics that AddStats has added
+	skipper  *skippingReader              // replaces the unreadable samples of a step
+	batches  batchReader                  // copies the rows of a step into a batch
 
 	active activeReads // lets Close cancel running reads
 }

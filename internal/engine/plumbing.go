@@ -62,7 +62,7 @@ func (p *Pipeline) DropsLast() bool { return p.cfg.DropLast }
 // separate loader for a type that embeds the Pipeline.
 //
 // Deprecated: This is shardfeed's own plumbing. It keeps working, but programs don't need it.
-func (p *Pipeline) AddStats(s loader.Stats) { p.loader.Add(s) }
+func (p *Pipeline) AddStats(s loader.Stats) { p.external.add(s) }
 
 // Buckets returns the name of the column that [Dataset.Bucket] has sorted by, not the buckets
 // themselves. It returns "*" if the user supplied the row lengths instead of a column, and "" if the data has

@@ -34,7 +34,7 @@ type Stats struct {
 
 // Stats returns the statistics since Open. It may be called at any time.
 func (p *Pipeline) Stats() Stats {
-	s := p.batches.times.stats(p.loader.Stats(), p.set)
+	s := p.batches.times.stats(p.external.plus(p.loader.Stats()), p.set)
 	s.Pace = p.loader.Pace()
 	s.Pace.Start += p.batches.times.tables.Sum(timing.Opening) // the wait at startup includes Open
 	s.localRanks = p.cfg.localRanks()
