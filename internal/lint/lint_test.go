@@ -291,7 +291,7 @@ func TestStorageImportsRespectLayering(t *testing.T) {
 		return layer
 	}
 	for _, s := range parseSources(t) {
-		isAboveLayers := isWithin(s.pkg, writingPackages...) || isWithin(s.pkg, "internal/storage/format/formattest", "internal/storage/scan/streamtest")
+		isAboveLayers := isWithin(s.pkg, commandPackages...) || isWithin(s.pkg, "internal/storage/format/formattest", "internal/storage/scan/streamtest")
 		if s.test || !strings.HasPrefix(s.pkg, "internal/storage/") || isAboveLayers {
 			continue
 		}
