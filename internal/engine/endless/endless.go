@@ -99,13 +99,14 @@ func (o *Order) Validate() error {
 	return nil
 }
 
-// The next three methods implement the interface ordering.Slotted, so that sampler.Distributed gives each rank a
-// contiguous range of every step.
-
+// RowsPerStep returns the global batch size. With the next two methods, it implements ordering.Slotted, so that
+// sampler.Distributed gives each rank a contiguous range of every step.
 func (o *Order) RowsPerStep() int { return o.Global }
 
+// StreamsEvenly returns false.
 func (o *Order) StreamsEvenly() bool { return false }
 
+// SlotSequences panics, because an Order cannot be part of a mixture.
 func (o *Order) SlotSequences(uint64) ordering.SlotLookup {
 	panic("sampler: a sampling order for streams cannot be combined with other orders in a mixture")
 }

@@ -85,6 +85,7 @@ type SlotSchedule struct {
 	tree  MixingTree // picks each slot's next dataset
 }
 
+// Epoch implements [Schedule].
 func (s SlotSchedule) Epoch(epoch int) func(pos int) Draw {
 	return func(pos int) Draw { return s.At(epoch*s.length + pos) }
 }
@@ -100,6 +101,7 @@ func (s SlotSchedule) At(absPos int) Draw {
 	return Draw{Component: component, Slot: slot, Earlier: earlier, EstimatedTotal: estimate}
 }
 
+// DrawsBefore implements [Schedule].
 func (s SlotSchedule) DrawsBefore(absPos int) DrawCounts {
 	if absPos == 0 { // fast path: nothing has been drawn yet
 		return func(int) []int { return make([]int, s.slots) }
