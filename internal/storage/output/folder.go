@@ -157,7 +157,7 @@ func (f *folder) Status(context.Context) (Status, error) {
 			return Status{}, err
 		}
 		if r := seen[i]; r.text != nil {
-			status.Parts[i] = Part{Name: f.partDir(i), Done: r.Done, Note: r.text}
+			status.Parts[i] = Part{Name: f.partDir(i), Done: r.Done, Note: r.text, Plan: r.text}
 		}
 		if status.Plan == nil {
 			status.Plan = seen[i].text

@@ -60,7 +60,8 @@ func (a *folderAttempt) writePart(write func(Part) error) (err error) {
 			return err
 		}
 		defer func() {
-			if err != nil && !a.done && !mayExist(a.Dir(0)) { // there is nothing to keep
+			hasNothingToKeep := !a.done && !a.KeepsEmptyPart && !mayExist(a.Dir(0))
+			if err != nil && hasNothingToKeep {
 				_ = errors.Join(os.Remove(a.partFile(a.Part)), atomicdir.RemoveLocked(dir), os.Remove(a.dir))
 			}
 			_ = atomicdir.Unlock(dir) // on failure, the lock is released when the process exits
@@ -108,6 +109,9 @@ func (a *folderAttempt) resume() (Part, error) {
 		return Part{}, err
 	}
 	part := Part{Name: a.partDir(a.Part), Done: r.Done, Note: r.text}
+	if a.isObsolete(r) {
+		return Part{Name: part.Name}, a.replaceObsoletePart()
+	}
 	if r.Done && (a.Resume || a.Parts > 1) { // other processes may be joining this part
 		return part, nil
 	}
@@ -129,6 +133,22 @@ func (a *folderAttempt) resume() (Part, error) {
 		return Part{}, err
 	}
 	return Part{Name: part.Name}, a.Save(nil)
+}
+
+// isObsolete reports whether the rows of the part with the record r must be written again: see
+// upload.Config.IsObsolete.
+func (a *folderAttempt) isObsolete(r record) bool {
+	return r.text != nil && a.IsObsolete != nil && a.IsObsolete(r.text)
+}
+
+// replaceObsoletePart removes the part's segments, and any links to them that an interrupted join has left. No join
+// runs while a part is obsolete. The record is replaced last, so that the next attempt repeats this after a crash.
+func (a *folderAttempt) replaceObsoletePart() error {
+	if err := errors.Join(a.removeSegments(a.Part, 0), disk.RemoveAll(slashpath.Join(a.dir, joinedName))); err != nil {
+		return err
+	}
+	a.done = false
+	return a.Save(nil)
 }
 
 // checkSameJob returns an error if the existing progress of this or another part was written by a different job. r is
@@ -164,6 +184,9 @@ func (a *folderAttempt) checkSameJob(r record) error {
 		}
 		if err := a.Agree(other.text); err != nil {
 			return err
+		}
+		if a.isObsolete(other) {
+			continue
 		}
 		if enough, err := a.Compare(other.text); enough || err != nil {
 			return err
@@ -203,7 +226,7 @@ func (a *folderAttempt) completedParts() ([]Part, error) {
 		if r.text != nil && !a.Temporary {
 			err = a.Agree(r.text)
 		}
-		if err != nil || !r.Done {
+		if err != nil || !r.Done || a.isObsolete(r) {
 			return nil, err
 		}
 		parts[i] = Part{Name: a.partDir(i), Done: true, Note: r.text, Segments: make([]json.RawMessage, r.Segments)}

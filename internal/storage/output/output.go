@@ -47,6 +47,8 @@ type Job struct {
 	// Repeatable indicates that all attempts at a part write the same segments and resume. They then require
 	// no lock, and the first attempt at any part stores the plan.
 	Repeatable bool
+	// KeepsEmptyPart keeps the part's record, and thus its plan, even if the attempt fails before its first segment.
+	KeepsEmptyPart bool
 	// Waiting is called repeatedly while another process holds the part's lock. Returning an error ends the wait.
 	Waiting func(why error) error
 	// Compare, if not nil, receives the notes of other parts before this part is modified, until it returns true.
@@ -89,6 +91,7 @@ type Part struct {
 	Name     string // the path to remove in order to write the part again
 	Done     bool
 	Note     json.RawMessage   // the most recent note
+	Plan     json.RawMessage   // the plan of the attempt that stored Note; set only by Target.Status
 	Segments []json.RawMessage // the note of each segment; Writer.Write may not receive these if the part is done
 }
 

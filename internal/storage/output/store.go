@@ -67,7 +67,7 @@ func (s *store) Status(ctx context.Context) (Status, error) {
 }
 
 func (s *store) convertPart(p upload.Part) Part {
-	part := Part{Name: s.Out, Done: p.Done, Note: p.Note}
+	part := Part{Name: s.Out, Done: p.Done, Note: p.Note, Plan: p.Plan}
 	for _, shard := range p.Shards {
 		part.Segments = append(part.Segments, shard.Note)
 	}

@@ -196,7 +196,7 @@ func (a *Attempt) compareWithLog(r record) (adopted bool, err error) {
 	case len(steps) < r.Step || r.Step > 0 && steps[r.Step-1].number != a.steps[r.Step-1].number:
 		// Another attempt restarted the part and replaced this attempt's last step. Continuing would mix their rows.
 		return false, a.overtakenError()
-	case len(steps) == r.Step:
+	case len(steps) == r.Step || a.isObsolete(steps[r.Step]):
 		return false, nil
 	}
 	other := steps[r.Step]

@@ -61,7 +61,8 @@ package upload
 // on. An older attempt that still runs then finds that its last step is no longer in effect, and gets
 // ErrOvertaken. An attempt can replace only steps that were recorded before its own Begin. For later
 // ones, the first record wins, as above. If the output has several parts, a finished part can't start
-// again, since another attempt may be joining it.
+// again, since another attempt may be joining it. The exception is an obsolete part (Config.IsObsolete),
+// which no attempt joins. Its shards stay until Clean.
 //
 // # Finishing
 //

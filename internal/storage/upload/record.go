@@ -19,6 +19,7 @@ type Part struct {
 	Rows   int
 	Done   bool
 	Note   json.RawMessage // the note passed to the last Add, or to Done
+	Plan   json.RawMessage // the Config.Plan of the attempt that stored Note
 	Shards []Shard
 }
 
@@ -80,14 +81,14 @@ func sameContent(s, t manifest.Shard) bool {
 
 // progress returns the state of the part as of r. The Shards field is not set.
 func (r record) progress() Part {
-	return Part{Rows: r.Rows, Done: r.Token != "" && r.Shard == nil, Note: r.Note}
+	return Part{Rows: r.Rows, Done: r.Token != "" && r.Shard == nil, Note: r.Note, Plan: r.Plan.Plan}
 }
 
 func isDone(steps []record) bool { return len(steps) > 0 && steps[len(steps)-1].Shard == nil }
 
 func partFromSteps(steps []record) (p Part) {
 	for _, r := range steps {
-		p.Rows, p.Done, p.Note = r.Rows, r.Shard == nil, r.Note
+		p.Rows, p.Done, p.Note, p.Plan = r.Rows, r.Shard == nil, r.Note, r.Plan.Plan
 		if r.Shard != nil {
 			p.Shards = append(p.Shards, Shard{r.Shard.Table, r.Shard.Rows, r.Note, r.Shard})
 		}
@@ -185,7 +186,7 @@ func (a *Attempt) Parts() ([]Part, error) {
 		if !isDone(steps) { // Clean has removed the part's final record
 			return nil, nil
 		}
-		if err := a.checkCompatible(&steps[0].Plan); err != nil {
+		if err := a.checkCompatible(&steps[0].Plan); err != nil || a.isObsolete(steps[0]) {
 			return nil, err
 		}
 		parts[i] = partFromSteps(steps)

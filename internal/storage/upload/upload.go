@@ -35,6 +35,9 @@ type Config struct {
 	Plan json.RawMessage
 	// Agree returns an error if a stored plan is incompatible. If it is nil, plans must be equal.
 	Agree func(stored json.RawMessage) error
+	// IsObsolete, if not nil, reports whether rows that were recorded under a compatible plan must be written again.
+	// Such a part counts as unfinished, and its next attempt starts it again, even with Resume.
+	IsObsolete func(stored json.RawMessage) bool
 	// Resume continues after the part's recorded shards instead of starting the part again.
 	// If there are several parts, a completed part stays complete in either case.
 	Resume bool
@@ -258,14 +261,24 @@ func (a *Attempt) register(found *listing) (err error) {
 	if a.recordsAtBegin == 0 || !a.cfg.Resume && !a.isSealed() {
 		return nil
 	}
-	a.steps = append(a.steps, a.log.steps...)
-	a.start = partFromSteps(a.steps)
-	return a.checkCompatible(&a.steps[0].Plan)
+	first := a.log.steps[0]
+	if !a.isObsolete(first) {
+		a.steps = append(a.steps, a.log.steps...)
+		a.start = partFromSteps(a.steps)
+	}
+	return a.checkCompatible(&first.Plan)
+}
+
+// isObsolete reports whether r must be replaced: see Config.IsObsolete.
+func (a *Attempt) isObsolete(r record) bool {
+	return a.cfg.IsObsolete != nil && a.cfg.IsObsolete(r.Plan.Plan)
 }
 
 // isSealed reports whether the part can no longer be restarted. A completed part of a multi-part upload is sealed,
 // because other attempts may be joining it into the output.
-func (a *Attempt) isSealed() bool { return a.cfg.Parts > 1 && isDone(a.log.steps) }
+func (a *Attempt) isSealed() bool {
+	return a.cfg.Parts > 1 && isDone(a.log.steps) && !a.isObsolete(a.log.steps[0])
+}
 
 // Dir returns an empty local directory in which to write tables for Add. Close removes it. If the process is killed,
 // the next Begin on the same machine removes it.

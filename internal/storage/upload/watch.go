@@ -112,7 +112,7 @@ func (a *Attempt) OtherNote() (json.RawMessage, error) {
 	}
 	var r record
 	err := a.out.getJSON(a.ctx, a.otherRecord, &r)
-	if errors.Is(err, fs.ErrNotExist) { // Clean has removed it
+	if errors.Is(err, fs.ErrNotExist) || a.isObsolete(r) { // Clean has removed it, or its rows will be replaced
 		return nil, nil
 	}
 	return r.Note, err

@@ -1,15 +1,15 @@
-"""Subclasses of list, int and float that remember the dtype that they had in the file.
+"""Subclasses of list and int that remember the dtype that they had in the file.
 
 Plain Python numbers have no dtype, so an int16 column would become int64 on its way through a transform. These classes
-preserve the dtype of values that a transform returns unchanged. See _transforms/values/passing.py.
+preserve the dtype of values that a transform returns unchanged. See _transforms/values.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Iterable, Sequence
 from typing import Any, TypeVar
 
-_Number = TypeVar("_Number", bound="_StoredNumber")
+_Code = TypeVar("_Code", bound="Code")
 
 
 class StoredList(list[Any]):
@@ -21,30 +21,18 @@ class StoredList(list[Any]):
         self.column = column  # If the numbers are class indices, the source column that defines the class names.
 
 
-class _StoredNumber:
-    """Base class for numbers that carry the dtype they had in the file."""
+class Code(int):
+    """A class or category index that is passed to a transform in shardfeed.write. Arithmetic returns a plain int."""
 
     stored: str  # The name of the NumPy dtype.
-    column: str | None  # The source column. For a Code, that column defines the class names.
+    column: str | None  # The source column, which defines the class names.
 
     @classmethod
-    def of(cls: Callable[[float], _Number], value: float, stored: str, column: str | None = None) -> _Number:
-        number = cls(value)
-        number.stored = stored
-        number.column = column
-        return number
-
-
-class StoredFloat(float, _StoredNumber):
-    """A float that a transform in shardfeed.write returned unchanged."""
-
-
-class StoredInt(int, _StoredNumber):
-    """An integer that a transform in shardfeed.write returned unchanged."""
-
-
-class Code(int, _StoredNumber):
-    """A class or category index that is passed to a transform in shardfeed.write. Arithmetic returns a plain int."""
+    def of(cls: type[_Code], value: int, stored: str, column: str | None = None) -> _Code:
+        code = cls(value)
+        code.stored = stored
+        code.column = column
+        return code
 
 
 class ConvertedCode(Code):

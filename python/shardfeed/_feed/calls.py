@@ -57,8 +57,6 @@ class ColumnInfo(TypedDict, total=False):
     shape: list[int]  # the shape of one row; it begins with -1 if rows differ in length
     kind: str  # such as "number", "string" or "image"
     pad: bool
-    unit: int  # for time columns, the length of one unit in nanoseconds
-    fields: dict[str, str]  # for a nested column, the dtype of each numeric field, by dotted name
 
 
 class TableInfo(TypedDict, total=False):

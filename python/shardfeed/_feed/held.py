@@ -35,11 +35,6 @@ class FileRow(int):
         """Combine the index of an input path and a row's 64-bit ID within that path into one integer."""
         return path << _SAMPLE_BITS | sample
 
-    @property
-    def file_number(self) -> int:
-        """An ID of the row's file that is unique across all paths."""
-        return self >> _ROW_BITS
-
     def __repr__(self) -> str:
         row_in_file = self & ((1 << _ROW_BITS) - 1)
         return f"{row_in_file} of {self.file}"

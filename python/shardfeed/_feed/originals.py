@@ -63,17 +63,6 @@ class _Entry(image_info.OwnText):
     original: Original
 
 
-class ReleasedEntry(image_info.OwnText):
-    """Replaces _Entry when an unfinished write of v0.2.0 or v0.3.0 is resumed: see _writing/released/images.py."""
-
-    def untouched(self, image: Image) -> Any:
-        """Return the source file of an image that was neither decoded nor edited, or None.
-
-        Subclasses implement this with the rules of v0.2.0 and v0.3.0.
-        """
-        raise NotImplementedError
-
-
 class Original:
     """The source file of an image, and the settings for decoding it.
 
@@ -288,8 +277,6 @@ def capture_link_state(image: Image) -> tuple[Info | None, dict[str, Any]]:
     Return (info, attributes), which with_memory applies to the copy. info is None unless the EXIF data was edited.
     attributes are the private attributes that link the image to its file.
     """
-    if isinstance(image.info.get(KEY), ReleasedEntry):
-        return None, {}
     info = image_info.info_with_exif_edits(image)
     edited = None if info == image.info else info
     link = vars(image).get(_LINK)
@@ -427,7 +414,7 @@ def _is_undecoded(image: Image) -> bool:
     return not is_drafted and image.mode != "P"
 
 
-def untouched(image: Image) -> Any:
+def untouched(image: Image) -> Original | None:
     """Return the source file of an image that was neither decoded nor edited, or None otherwise.
 
     Original.image then creates an equal image, so the caller can copy the image without decoding it.
@@ -436,8 +423,6 @@ def untouched(image: Image) -> Any:
     if original is not None:
         return original
     entry = getattr(image, "info", {}).get(KEY)
-    if isinstance(entry, ReleasedEntry):
-        return entry.untouched(image)
     if not isinstance(entry, _Entry):
         return None
     is_derived = _linked_original(image) is not entry.original

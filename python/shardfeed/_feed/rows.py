@@ -17,10 +17,8 @@ from __future__ import annotations
 
 import io
 import pickle
-from array import array
 from collections.abc import Callable, Iterator, Sequence
 from decimal import Decimal
-from itertools import repeat
 from typing import Any, NamedTuple, NoReturn, Union
 
 from .._batches.stored import StoredList
@@ -29,7 +27,7 @@ from . import lazy_images, originals, row_values, stored_times
 
 # For these kinds of objects, the first argument is the byte range of an attachment, and is replaced with those bytes.
 _WITH_ATTACHMENT = frozenset(
-    {"photo", "pixels", "jpeg", "file", "rejected", "original", "released", "remembered", "undecoded", "array"}
+    {"photo", "pixels", "jpeg", "file", "rejected", "original", "remembered", "undecoded", "array"}
 )
 
 _Payload = Union[bytes, bytearray, memoryview]
@@ -52,21 +50,6 @@ def decode(
     whose transforms can produce rows of any type. make_image is described at the top of this module.
     """
     return (_StreamRows if streams else _Rows)(payload, _Unpickler, make_image)
-
-
-def split_payload(payload: bytearray, size: int) -> Iterator[tuple[Sequence[dict[str, Any]], int]]:
-    """Split a payload into pieces that can be pickled for workers. For each row, yield its piece and its index there.
-
-    A piece normally has at most size rows. A payload with attachments stays in one piece, because its rows refer to the
-    attachments by their offsets in the whole payload.
-    """
-    whole = _Rows(payload, _Unpickler)
-    for first in range(0, len(whole), size):
-        end = min(first + size, len(whole))
-        if whole.has_attachments():
-            yield from zip(repeat(whole), range(first, end))
-        else:
-            yield from zip(repeat(whole.copy_range(first, end)), range(end - first))
 
 
 def iter_rows(payload: _Payload, make_image: lazy_images.MakeImage = lazy_images.encoded_image) -> Iterator[Any]:
@@ -172,18 +155,6 @@ class _Rows(Sequence[dict[str, Any]]):
         unpickler.make_image = self._make_image
         return unpickler
 
-    def has_attachments(self) -> bool:
-        """Report whether the payload contains binary attachments, such as image files, before the pickled rows."""
-        return self._offsets[0] > 0
-
-    def copy_range(self, first: int, end: int) -> _Rows:
-        """Copy rows [first, end) into a new payload. The rows must not refer to binary attachments."""
-        offsets = self._offsets[first : end + 1]
-        pickles = self._payload[offsets[0] : offsets[-1]]
-        trailer = array("q", [offset - offsets[0] for offset in offsets])
-        trailer.append(end - first)
-        return _Rows(b"".join([pickles, trailer]), self._unpickler_type, self._make_image)
-
     def row_decoder(self, first: int) -> Callable[[], Any]:
         """Return a function that decodes the next row on each call, starting at row index `first`.
 
@@ -282,14 +253,6 @@ class _EncodedImageUnpickler(_Unpickler):
 
     def persistent_load(self, pid: Any) -> Any:
         return super().persistent_load(pid) if pid[0] in ("undecoded", "unchecked") else None
-
-
-def register_factory(kind: str, factory: Callable[..., Any]) -> None:
-    """Register the factory that builds row values of the given kind during unpickling.
-
-    This lets other modules add kinds without being imported here.
-    """
-    _OBJECTS[kind] = factory
 
 
 _OBJECTS: dict[str, Callable[..., Any]] = {

@@ -14,7 +14,6 @@ Terms
 - "used" counts source rows, and "rows" counts output rows: if a transform drops 4 of 64 rows, used is 64 and rows
   is 60.
 - Files are "uncounted" if their row count is unknown until they are read, as with JSON Lines.
-- A legacy write is one that v0.2.0 or v0.3.0 started.
 - A feature is a column type in the Hugging Face datasets library.
 - A plain Dataset is a shardfeed.Dataset whose rows are not modified by a subclass.
 
@@ -41,8 +40,6 @@ The route that unchanged values take depends on the source:
 - For Arrow data, a block starts with the source rows that it references (arrow.py), and is sent through a pipe
   (program.py). Without a transform, those rows make up the whole block.
 - For ordinary Python objects there is nothing to copy from, so every value is encoded.
-
-A legacy write is resumed with the encoder and column types of the release that started it (subpackage `released`).
 
 Each row is seeded with its index in the source. The output therefore does not depend on the number of workers or
 parts, or on whether the write was resumed, unless the transform is stateful. The workers monitor the transform's
@@ -81,7 +78,8 @@ Rows from two different sources or transforms must never end up in one output. T
   may warn that those rows could differ. Before it continues with an unchanged transform, it computes the first block
   twice. If the two results differ, probes prove nothing, and it warns.
 
-These hashes are stored with unfinished writes, so they must not change between releases.
+These hashes are stored with unfinished writes, so they must not change between releases. A job with an earlier
+format version keeps none of its rows: see migrate.py.
 
 With an executor
 ----------------

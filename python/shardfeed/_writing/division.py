@@ -43,7 +43,7 @@ def get_stream_files(stream: Stream) -> Files:
     return Files.changed(files)
 
 
-def make_partitioner(data: Any, transform: object, seed: int | None, is_legacy: bool) -> FilePartitioner | None:
+def make_partitioner(data: Any, transform: object, seed: int | None) -> FilePartitioner | None:
     """List the source files and return a FilePartitioner that distributes them among tasks.
 
     `data` is a Stream, a Dataset, a path or a list of paths. Return None if the data should be split by row
@@ -60,7 +60,7 @@ def make_partitioner(data: Any, transform: object, seed: int | None, is_legacy: 
         return None
     for files, listing in zip(paths, listings):
         files.remember(iter([listing["Snapshot"]]))
-    request: Request = {"Seed": seed or 0, "Keep": "all" if is_legacy else "source"}  # see Go's rows.Keep
+    request: Request = {"Seed": seed or 0, "Keep": "source"}  # see Go's rows.Keep
     return FilePartitioner(paths, listings, data if is_plain(data) else None, transform, request)
 
 

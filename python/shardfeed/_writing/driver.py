@@ -24,6 +24,7 @@ from .executors import TaskLost, TaskRunner, lost_task_error, dry_run_error
 from .fingerprint import spaced_indices
 from .images import ImageFormat
 from .iterable import NO_END
+from .migrate import warn_of_recomputing
 from .probes import ProbeRecord, warn_unverified, warn_if_stateful
 from .program import BLOCK_ROWS
 from .rows import Rows
@@ -53,7 +54,7 @@ def write(
     executor: Executor,
     tasks: int | None,
     image_format: ImageFormat,
-    job_version: int,
+    earlier: target.EarlierJob,
 ) -> int:
     """Write `data` using the executor's workers, and return the number of rows written.
 
@@ -61,7 +62,7 @@ def write(
     """
     partitioner = None
     if isinstance(data, (str, bytes, os.PathLike, Stream)) or is_plain(data) or is_path_list(data, transform, names):
-        partitioner = make_partitioner(data, transform, seed, job_version == target.LEGACY_VERSION)
+        partitioner = make_partitioner(data, transform, seed)
     if isinstance(data, Iterator):
         raise _sequential_source_error(data)
     with closing(
@@ -73,7 +74,7 @@ def write(
             seed,
             True,
             image_format=image_format,
-            job_version=job_version,
+            earlier=earlier,
         )
     ) as rows:
         if rows.is_sequential and partitioner is None:
@@ -98,9 +99,10 @@ def write(
             process_id(),
             BUILD,
             image_format,
-            job_version,
         )
         target.begin(path, job.common_job_fields(rows, rows_per_shard, parts, resume))
+        if earlier.must_recompute:
+            warn_of_recomputing(path)
         driver = _Driver(settings, rows, partitioner, TaskRunner(executor), watcher)
         try:
             driver.dry_run(initial_status, data)

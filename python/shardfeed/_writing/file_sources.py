@@ -15,9 +15,8 @@ from .._loading.stepper import Stepper
 from .._options.reading import config_of
 from .division import FilePartitioner
 from .held import FileScanner
-from .iterable import SequentialRows
 from .scanning import FileShare
-from .source import SourceOptions, WriteSource
+from .source import WriteSource
 
 
 class CountedFiles(WriteSource):
@@ -56,17 +55,12 @@ class UncountedFiles(WriteSource):
     """
 
     is_file_based = True
+    iterable: FileScanner
 
-    def __init__(self, share: FileShare, partitioner: FilePartitioner | None, options: SourceOptions) -> None:
+    def __init__(self, share: FileShare, partitioner: FilePartitioner | None) -> None:
         super().__init__(share, _PlaceholderDataset(), None)
         self._partitioner = partitioner
-        self._is_batched = options.is_batched
         self.iterable = FileScanner(share)
-        if options.is_legacy:  # in a write started by v0.2.0 or v0.3.0, rows pass through the calling process
-            from .released import scanning
-
-            self.indexed = scanning.SentRowDataset()
-            self.iterable = SequentialRows(scanning.FileShareRows(share), None)
         self.changes_images = any(_has_image_options(group.files) for group in share.groups)
         self.skip_bad = share.skip_bad
         self.stored, self.classes = share.columns.stored, share.columns.classes
@@ -84,16 +78,8 @@ class UncountedFiles(WriteSource):
         return {} if self._partitioner is None else {"files": self._partitioner.stamp}
 
     def steps(self, span: range, stepper: Stepper, block_size: Callable[[], int]) -> Generator[Step, None, None]:
-        if isinstance(self.iterable, FileScanner):
-            for number, held in enumerate(self.iterable.read(span, stepper.calls(), block_size)):
-                yield Step(0, number, held, 0, False, held.rows)
-            return
-        # The rest is only for resuming a write of v0.2.0 or v0.3.0.
-        from .released.scanning import regroup_by_file
-
-        blocks = (rows for _, rows in self.iterable.read(span))
-        for number, rows in enumerate(regroup_by_file(blocks) if self._is_batched else blocks):
-            yield Step(0, number, rows, 0, False, list(map(int, rows)))
+        for number, held in enumerate(self.iterable.read(span, stepper.calls(), block_size)):
+            yield Step(0, number, held, 0, False, held.rows)
 
     def row_numbers(self, step: Step) -> Sequence[int]:
         row_numbers: Sequence[int] = step.samples

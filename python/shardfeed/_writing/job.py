@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import sys
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import closing, suppress
 from datetime import timedelta
 from pathlib import Path
@@ -14,6 +14,7 @@ from .._options.checks import integer
 from .._options.sequences import is_sequence
 from .block import Block
 from .iterable import NO_END
+from .migrate import warn_of_recomputing
 from .pace import MAX_BLOCK_ROWS
 from .probes import (
     ProbeRecord,
@@ -43,12 +44,13 @@ def run(
     *,
     span: range | None = None,
     is_task: bool = False,
+    is_adopted: bool = False,
 ) -> int:
     """Write one part of the dataset to `path`, and return the number of rows in that part.
 
     `path` must already have been validated by target.check(). `span`, if given, overrides the range of source rows
     implied by `part`. Set `is_task` when running as an executor task: no progress is shown, and driver.py is
-    responsible for verifying and joining the parts.
+    responsible for verifying and joining the parts. Only write_orphans() sets `is_adopted`.
     """
     with closing(rows):
         number, parts = _parse_part(part)
@@ -63,8 +65,23 @@ def run(
                 "Part": number,
                 "First": span.start,
                 "Driven": is_task,
+                "IsAdopted": is_adopted,
             }
         return _Attempt(path, rows, rows_per_shard, span, resume, is_task).finish(job)
+
+
+def write_orphans(path: str, make_rows: Callable[[], Rows], rows_per_shard: int) -> None:
+    """Recompute the parts that were finished with an earlier format version, if all other parts are done.
+
+    The calls that wrote those parts have succeeded, so the user has no reason to repeat them.
+    """
+    with closing(StatusWatcher(path)) as watcher:
+        status = watcher.status()
+    done = [number for number, part in status.progress.items() if part.done]
+    if len(done) + len(status.earlier.orphans) < status.parts:
+        return  # the call that finishes the last of the other parts does it
+    for number in status.earlier.orphans:
+        run(path, make_rows(), rows_per_shard, (number, status.parts), True, is_adopted=True)
 
 
 def common_job_fields(rows: Rows, rows_per_shard: int, parts: int, resume: bool) -> dict[str, object]:
@@ -74,12 +91,11 @@ def common_job_fields(rows: Rows, rows_per_shard: int, parts: int, resume: bool)
     """
     plan = {**rows.plan, "rows_per_shard": str(rows_per_shard or None)}
     return {
-        "Version": rows.job_version,
         "Parts": parts,
         "Resume": resume,
         "Plan": plan,
         "Checks": rows.checks,
-        **rows.job_fields,
+        "EarlierPlan": {**plan, **rows.earlier_plan},
     }
 
 
@@ -134,31 +150,19 @@ class _Attempt:
 
     def _run(self, job: dict[str, Any] | None) -> int:
         """Verify the rows already stored for this part, send the remaining rows, and return the total count."""
-        arrow = None
-        if self._rows.is_legacy and self._rows.arrow is not None and self._expected:
-            from .released.arrow import Stream as ArrowSender  # imports pyarrow
-
-            arrow = ArrowSender(self._rows.arrow)
         with self._rows.session(self._path, self._rows_per_shard) as session:
-            session.send_json({"job": job, "arrow": arrow is not None, "schema": self._rows.schema()})
+            session.send_json({"job": job, "schema": self._rows.schema()})
             writer = _PartWriter(self._rows, session)
             if job is not None:
                 with closing(ProgressLine(None, 0, self._is_task)) as progress:
                     writer.load_and_verify(self._part_row_range.start, progress)
+            if self._rows.earlier.must_recompute:  # the Go process has accepted the settings
+                warn_of_recomputing(self._path)
             self._may_start_over = self._may_start_over and not writer.used
             try:
                 if not writer.done:
                     self._has_started = True
                     with closing(ProgressLine(len(self._expected), writer.used, self._is_task)) as progress:
-                        if arrow is not None:
-                            shard = self._rows_per_shard if is_url(self._path) else None
-                            arrow.send(
-                                self._expected[writer.used :],
-                                shard,
-                                session.input,
-                                lambda sent: progress.show(writer.used + sent),
-                            )
-                            return len(self._expected)
                         self._send_blocks(writer, progress)
                     session.send_json({"rows": 0})
                 writer.check_before_join()
@@ -332,8 +336,7 @@ class _PartWriter:
         starts, stops = [each.first for each in recorded], [each.span.stop for each in recorded]
         if [*starts, first_row + self.used] == [first_row, *stops]:
             return list(recorded)
-        size_limit = BLOCK_ROWS if self._source.is_legacy else MAX_BLOCK_ROWS
-        return [Segment(first_row, self.used, size_limit, "")] if self.used else []
+        return [Segment(first_row, self.used, MAX_BLOCK_ROWS, "")] if self.used else []
 
     def replay(self, segments: Sequence[Segment], blocks: Iterator[Block]) -> bool:
         """Consume the blocks of segments_to_replay(), and return whether they match the stored rows."""

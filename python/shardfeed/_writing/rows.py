@@ -22,7 +22,7 @@ from .._loading.stepper import Stepper
 from .._pace.meter import StepTimes
 from .._transforms.state_checks.stateful import Finding
 from .._workers.outputs.results import WriteTransforms
-from . import fingerprint, without_loader
+from . import fingerprint, migrate, without_loader
 from .block import Block
 from .digest import CodeDigest, DataDigest
 from .encoder import Encoder
@@ -33,9 +33,9 @@ from .iterable import SequentialRows
 from .pace import MAX_BLOCK_ROWS, BlockSizer
 from .program import BLOCK_ROWS, SubprocessSession, WriterSession
 from .segments import Segment
-from .source import Excerpt, SourceOptions
+from .source import Excerpt, SourceOptions, WriteSource
 from .sources import make_source
-from .target import VERSION
+from .target import NO_EARLIER_JOB, EarlierJob
 from .transforms import ResultEncoder, unwrap_transform
 from .values import RowError
 
@@ -62,6 +62,7 @@ class Identity(NamedTuple):
     plan: dict[str, str]
     checks: dict[str, str]
     fingerprints: dict[str, str]
+    earlier_plan: dict[str, str]  # overrides `plan` for a job with an earlier format version; "" unsets a key
 
 
 @dataclass
@@ -97,7 +98,7 @@ class Rows:
         save_progress: bool,
         identity: Identity | None = None,
         image_format: ImageFormat = LOSSLESS,
-        job_version: int = VERSION,
+        earlier: EarlierJob = NO_EARLIER_JOB,
     ) -> None:
         self._names, self._transform, self._workers, self._seed = names, transform, workers, seed
         self._has_identity = identity is not None
@@ -105,15 +106,14 @@ class Rows:
         self.diagnostics = WriteDiagnostics()
         self._columns: set[str] = set()  # column names seen so far
         if identity is not None:
-            self.plan, self.checks, self.fingerprints = identity
+            self.plan, self.checks, self.fingerprints, self.earlier_plan = identity
         # With a batched transform, each part must begin at a block boundary.
         self.is_batched = isinstance(transform, WriteTransforms) and transform.batched
-        options = SourceOptions(names, transform, seed, save_progress, self.is_batched, job_version)
-        self.job_version = job_version
-        self.is_legacy = options.is_legacy
-        source = self._source = make_source(data, options)
-        self._encoder = _encoder_class(self.is_legacy)(names, transform is not None or source.is_file_based)
-        self._collator = self._encoder
+        self.earlier = earlier
+        self._earlier_source = migrate.source_as_in_version(data, earlier.version) if earlier.version else None
+        source = self._source = make_source(data, SourceOptions(names, transform, seed, save_progress))
+        self._encoder = Encoder(names, transform is not None or source.is_file_based)
+        self._collator: Encoder | ResultEncoder = self._encoder
         if isinstance(transform, WriteTransforms):
             self._collator = ResultEncoder(self._encoder, self.is_batched, bool(names))
         self.saves_progress = save_progress or source.is_file_based  # whether a killed write can be resumed
@@ -126,15 +126,11 @@ class Rows:
         self.iterable = source.iterable if isinstance(source.iterable, SequentialRows) else None  # a Python iterable
         # Otherwise, the plan and the checks identify the output, or the job has no blocks.
         may_change = self.has_transform or source.is_file_based or (source.runs_user_code and source.arrow is None)
-        self.records_segments = may_change and not self.is_legacy  # whether to checksum every block
+        self.records_segments = may_change  # whether to checksum every block
         self._encoder.image_format = image_format
-        self.job_fields: dict[str, object] = {}  # extra fields for the Go struct writing.Job
-        if self.is_legacy:
-            self.job_fields = self._encoder.preserve_types(source.stored, source.classes, transform)
-        else:
-            self._encoder.tracking = source.tracking()
-            self._encoder.mixed = {column["name"] for column in source.stored if column["kind"] in ("json", "value")}
-            self._encoder.arrow = source.copy_source
+        self._encoder.tracking = source.tracking()
+        self._encoder.mixed = {column["name"] for column in source.stored if column["kind"] in ("json", "value")}
+        self._encoder.arrow = source.copy_source
         if source.may_hold_file:
             self._default_to_no_workers()
         if transform is None and not names and identity is None:
@@ -142,7 +138,7 @@ class Rows:
 
     def session(self, path: str, rows_per_shard: int) -> WriterSession:
         """Open a session with the Go shard writer, reusing the process that reads the source if possible."""
-        if self._source.is_file_based and not self.is_legacy:
+        if self._source.is_file_based:
             return ReaderProcessSession(self._stepper.connect(), path, rows_per_shard)
         return SubprocessSession(path, rows_per_shard)
 
@@ -190,7 +186,7 @@ class Rows:
     def compute_identity(self) -> None:
         """Collect the options and hashes used to detect a changed source or transform on resume.
 
-        This sets `plan`, `checks` and `fingerprints`. Call it before reading any rows.
+        This sets the fields of Identity as attributes. Call it before reading any rows.
         """
         if self._has_identity:
             return
@@ -206,15 +202,15 @@ class Rows:
         self.checks = {"the source's data": data_digest.hash}
         self.fingerprints = {"code": code_digest.code, "defaults": code_digest.defaults, "settings": code_digest.hash}
         self.fingerprints.update(source.file_fingerprints())
+        source_plan = _describe_source(source)
+        self.earlier_plan = {}
+        if self._earlier_source is not None:
+            with closing(self._earlier_source):
+                self.earlier_plan = {**dict.fromkeys(source_plan, ""), **_describe_source(self._earlier_source)}
         self.plan = {
             "names": repr(list(self._names)) if self._names else "",
             "transform": "" if self._transform is None else "given",
-            "the source's number of rows": str(self.length),
-            "the hash of the source's "
-            + ("files and selection" if source.is_file_based else "data"): fingerprint.hash_data(
-                source.fingerprint_input()
-            ),
-            **source.options,
+            **source_plan,
             **self._encoder.image_format.plan(),
             **({"seed": str(self._seed)} if self._seed else {}),
             **({"batched": "True"} if self.is_batched else {}),
@@ -229,7 +225,7 @@ class Rows:
 
     def identity(self) -> Identity:
         """Return the values set by compute_identity(), for sending to executor tasks."""
-        return Identity(self.plan, self.checks, self.fingerprints)
+        return Identity(self.plan, self.checks, self.fingerprints, self.earlier_plan)
 
     def slice_for_task(self, span: range) -> Excerpt:
         """Return the source data to send to an executor task that writes the rows in `span`."""
@@ -272,8 +268,7 @@ class Rows:
         """
         sizer = BlockSizer()
         spans = [_with_limit(segment.span, segment.size_limit) for segment in replayed]
-        adapts = self._source.is_file_based and not self.is_legacy
-        spans.append((span, sizer.size_limit) if adapts else _with_limit(span, BLOCK_ROWS))
+        spans.append((span, sizer.size_limit) if self._source.is_file_based else _with_limit(span, BLOCK_ROWS))
         with closing(self._generate_blocks(spans, False)) as blocks:
             for block in blocks:
                 sizer.note(min(block.rows, block.used), self.workers, self._worker_times())
@@ -286,8 +281,7 @@ class Rows:
 
     def recompute_blocks(self, spans: Sequence[range], in_one_process: bool = False) -> Generator[Block, None, None]:
         """Recompute previously written blocks for verification. `spans` contains each block's source rows."""
-        size_limit = BLOCK_ROWS if self.is_legacy else MAX_BLOCK_ROWS
-        return self._generate_blocks([_with_limit(span, size_limit) for span in spans], in_one_process)
+        return self._generate_blocks([_with_limit(span, MAX_BLOCK_ROWS) for span in spans], in_one_process)
 
     def recompute_segments(self, segments: Sequence[Segment], in_one_process: bool) -> Generator[Block, None, None]:
         """Recompute all blocks of previously written segments for verification."""
@@ -400,12 +394,14 @@ def _with_limit(span: range, size_limit: int) -> _SizedSpan:
     return span, lambda: size_limit
 
 
-def _encoder_class(is_legacy: bool) -> Any:
-    if not is_legacy:
-        return Encoder
-    from .released import blocks
-
-    return blocks.Encoder
+def _describe_source(source: WriteSource) -> dict[str, str]:
+    """Return the entries of a job's plan that identify its source."""
+    subject = "files and selection" if source.is_file_based else "data"
+    return {
+        "the source's number of rows": str(source.length),
+        f"the hash of the source's {subject}": fingerprint.hash_data(source.fingerprint_input()),
+        **source.options,
+    }
 
 
 def _warn_if_file_paths(rows: Sequence[object]) -> None:

@@ -17,7 +17,6 @@ from .._transforms.values.copies import CopyTracker
 from .._workers.outputs.copying import copy_row
 from .images import wrap_for_pickling
 from .program import BLOCK_ROWS
-from .target import LEGACY_VERSION
 
 if TYPE_CHECKING:
     from .arrow import ArrowSource
@@ -32,12 +31,6 @@ class SourceOptions(NamedTuple):
     transform: object
     seed: int | None
     saves_progress: bool  # whether the write is resumable, because it uses `part`, `resume` or a transform
-    is_batched: bool
-    job_version: int
-
-    @property
-    def is_legacy(self) -> bool:
-        return self.job_version == LEGACY_VERSION
 
 
 class Excerpt(NamedTuple):

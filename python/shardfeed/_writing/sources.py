@@ -30,7 +30,6 @@ from .iterable import SequentialRows
 from .program import BLOCK_ROWS
 from .scanning import FileShare
 from .source import Blocks, CallableDataset, Excerpt, SourceOptions, WriteSource, is_array, is_columnar
-from .target import UNTYPED_STREAMS_VERSION, UNTYPED_VIEWS_VERSION
 from .values import is_arrow
 
 if TYPE_CHECKING:
@@ -94,7 +93,7 @@ def _normalize_data(data: Any, options: SourceOptions) -> Any:
     if isinstance(data, (str, bytes, os.PathLike)):
         return Dataset(data)
     if isinstance(data, Stream):
-        return make_partitioner(data, options.transform, options.seed, options.is_legacy) or Dataset(
+        return make_partitioner(data, options.transform, options.seed) or Dataset(
             Dataset._of(get_stream_files(data), {})
         )
     if is_path_list(data, options.transform, options.names):
@@ -103,9 +102,7 @@ def _normalize_data(data: Any, options: SourceOptions) -> Any:
         return data.tensors
     if isinstance(data, Mapping) and not isinstance(data, dict) and all(isinstance(name, str) for name in data):
         return dict(data)
-    if options.job_version > UNTYPED_VIEWS_VERSION:
-        return views.unwrap_typed_dataset(data, options.transform is not None)
-    return data
+    return views.unwrap_typed_dataset(data, options.transform is not None)
 
 
 def _select_source(data: Any, options: SourceOptions) -> WriteSource:
@@ -113,9 +110,9 @@ def _select_source(data: Any, options: SourceOptions) -> WriteSource:
     if is_plain(data):
         return CountedFiles(data)
     if isinstance(data, FilePartitioner):
-        return UncountedFiles(data.make_share(range(len(data))), data, options)
+        return UncountedFiles(data.make_share(range(len(data))), data)
     if isinstance(data, FileShare):
-        return UncountedFiles(data, None, options)
+        return UncountedFiles(data, None)
     if is_columnar(data):
         return ArraySource(data, options)
     if is_arrow(data) or _is_hf_dataset(data):
@@ -126,13 +123,13 @@ def _select_source(data: Any, options: SourceOptions) -> WriteSource:
     length = len(data) if isinstance(data, Sized) and not isinstance(data, Iterator) else None
     if length is not None and _should_read_by_index(data, options):
         if _has_getitem(data):
-            return MapStyleSource(data, data if options.is_legacy else image_sources.adapt_map_style(data), length)
+            return MapStyleSource(data, image_sources.adapt_map_style(data), length)
         if hasattr(data, "__getitems__"):
             return MapStyleSource(data, CallableDataset(partial(_get_row_via_getitems, data), length), length)
-    if _has_usable_features(data, options):
+    if _has_usable_features(data):
         return HuggingFaceStreamSource(data)
     if isinstance(data, Iterable):
-        return IterableSource(data if options.is_legacy else image_sources.adapt_iterable(data), data, length)
+        return IterableSource(image_sources.adapt_iterable(data), data, length)
     raise TypeError(
         f"Cannot write an object of type {type(data).__name__}. Expected a Dataset, an iterable of dicts or tuples, a "
         "dict of arrays, or a table."
@@ -171,20 +168,18 @@ class ArraySource(WriteSource):
         self.runs_user_code = _overrides_getitem(data)
         if columns is data:
             _reject_names(options)
-        by_row = columns
-        if not options.is_legacy:
-            by_row, columns = series.by_row(columns), series.to_encodable(columns)
+        by_row, columns = series.by_row(columns), series.to_encodable(columns)
         self.indexed = CallableDataset(
             partial(_get_row_from_columns, by_row, type(data) if isinstance(data, (dict, tuple)) else None), length
         )
         # If the number of names is wrong, read row by row, so that encoding the first row raises the error.
         if options.transform is None and not (options.names and len(options.names) != len(columns)):
-            names = options.names or (columns if options.is_legacy else map(str, columns))
+            names = options.names or map(str, columns)
             self.arrays = columns = dict(zip(names, columns.values()))
         arrow_columns = {
             name: values for name, values in columns.items() if series.is_arrow_array(values) and isinstance(name, str)
         }
-        if arrow_columns and not options.is_legacy:
+        if arrow_columns:
             import pyarrow  # type: ignore[import-untyped, unused-ignore]
 
             from .arrow import ArrowSource
@@ -204,11 +199,6 @@ class _ArrowBackedSource(WriteSource):
         self.stored = [{"name": name, "kind": "number", "type": stored} for name, stored in types.items()]
         self.classes = dict.fromkeys(types, [])  # the Go process reads the class names from the schema
 
-    def _use_legacy_reader(self, rows: Any) -> None:
-        """Use the legacy row reader `rows`, in order to resume a write started by v0.2.0 or v0.3.0."""
-        self.indexed = CallableDataset(rows, self.length or 0)
-        self.stored, self.classes = rows.stored, rows.classes
-
 
 class ArrowTableSource(_ArrowBackedSource):
     """The WriteSource for in-memory data that can be converted to an Arrow table, such as a DataFrame."""
@@ -225,13 +215,8 @@ class ArrowTableSource(_ArrowBackedSource):
             table, CallableDataset(partial(_get_tracked_row, get), len(table), returns_new_rows=True), len(table)
         )
         self.arrow = table if options.transform is None else None
-        if options.is_legacy:
-            from .released.arrow_rows import from_table
-
-            self._use_legacy_reader(from_table(table, get))
-        else:
-            self.copy_source = arrow.ArrowSource(table, options.transform is not None)
-            self._set_class_columns(arrow_rows.class_label_types(table.schema))
+        self.copy_source = arrow.ArrowSource(table, options.transform is not None)
+        self._set_class_columns(arrow_rows.class_label_types(table.schema))
 
     def fingerprint_input(self) -> object:
         from .arrow import get_row
@@ -251,11 +236,6 @@ class HuggingFaceSource(_ArrowBackedSource):
 
         super().__init__(data, CallableDataset(data.__getitem__, len(data)), len(data))
         self.arrow = data if options.transform is None and is_arrow(data) else None
-        if options.is_legacy:
-            from .released.arrow_rows import from_dataset
-
-            self._use_legacy_reader(from_dataset(data))
-            return
         has_plain_rows = data._format_type is None and not data._format_kwargs
         if self.arrow is None and not has_plain_rows:
             return
@@ -341,13 +321,12 @@ class HuggingFaceStreamSource(IterableSource, _ArrowBackedSource):
             yield numbers, list(map(self._rows.track, numbers, rows))
 
 
-def _has_usable_features(data: Any, options: SourceOptions) -> bool:
+def _has_usable_features(data: Any) -> bool:
     """Return whether `data` is a datasets.IterableDataset whose features should determine the column types.
 
-    The features don't apply if the dataset has a format such as "torch". Older versions ignored the features, so
-    they are also ignored when a job started by one of those versions is resumed.
+    The features don't apply if the dataset has a format such as "torch".
     """
-    if options.job_version <= UNTYPED_STREAMS_VERSION or not image_sources.is_hf_iterable_dataset(data):
+    if not image_sources.is_hf_iterable_dataset(data):
         return False
     return bool(data.features) and getattr(data._formatting, "format_type", None) is None
 

@@ -3,19 +3,12 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from contextlib import ExitStack
 from typing import Any, NamedTuple
 
 from .._data.stream import Stream
 from .program import SubprocessSession
-
-# Job format versions, matching those in Go. An unfinished job is resumed with the version that started it, because
-# resuming compares the checksums of encoded blocks.
-LEGACY_VERSION = 1  # started by v0.2.0 or v0.3.0; encoded by the `released` subpackage
-UNTYPED_STREAMS_VERSION = 2  # ignores the features of a datasets.IterableDataset
-UNTYPED_VIEWS_VERSION = 3  # ignores the column types underlying a Subset or a formatted IterableDataset
-VERSION = 4
 
 
 class PartStatus(NamedTuple):
@@ -27,6 +20,17 @@ class PartStatus(NamedTuple):
     probe: dict[str, Any] | None = None  # block checksums, as a serialized probes.ProbeRecord
 
 
+class EarlierJob(NamedTuple):
+    """What remains of a job that was started with an earlier format version. It mirrors Go's writing.EarlierJob."""
+
+    version: int = 0  # 0 if no stored settings have an earlier version
+    must_recompute: bool = False  # whether stored rows are still to be replaced
+    orphans: Sequence[int] = ()  # the parts to replace whose own calls have already succeeded
+
+
+NO_EARLIER_JOB = EarlierJob()
+
+
 class Status(NamedTuple):
     """The status of the write job in an output directory or object store prefix."""
 
@@ -34,6 +38,7 @@ class Status(NamedTuple):
     parts: int  # total number of parts, or 0 if no job exists
     plan: dict[str, str]
     progress: dict[int, PartStatus]  # status of each started part, keyed by part index
+    earlier: EarlierJob = NO_EARLIER_JOB
 
 
 def is_url(path: str) -> bool:
@@ -42,22 +47,21 @@ def is_url(path: str) -> bool:
 
 
 class Target(NamedTuple):
-    """The validated destination of a write, and the job format version to use."""
+    """The validated destination of a write."""
 
     path: str  # a URL or an absolute directory path
-    job_version: int
+    earlier: EarlierJob
 
 
 def check(path: str, allow_existing_job: bool, sources: list[str]) -> Target:
     """Check that `path` is writable, contains no other data, and is not inside one of `sources`.
 
-    If `allow_existing_job` is set, the path may contain an earlier job, finished or not. The result then carries
-    that job's format version.
+    If `allow_existing_job` is set, the path may contain an earlier job, finished or not.
     """
     with SubprocessSession(path, action="check-again" if allow_existing_job else "check") as session:
         session.send_json(sources)
-        version = session.expect_reply()["version"] if allow_existing_job else VERSION
-    return Target(path if is_url(path) else os.path.abspath(path), version)
+        earlier = _parse_earlier_job(session.expect_reply()) if allow_existing_job else NO_EARLIER_JOB
+    return Target(path if is_url(path) else os.path.abspath(path), earlier)
 
 
 def check_swapped_arguments(data: object) -> None:
@@ -130,4 +134,10 @@ class StatusWatcher:
 
 def _parse_status(reply: dict[str, Any]) -> Status:
     progress = {int(number): PartStatus(**part) for number, part in (reply["progress"] or {}).items()}
-    return Status(reply["finished"], reply["parts"], reply["plan"] or {}, progress)
+    return Status(
+        reply["finished"], reply["parts"], reply["plan"] or {}, progress, _parse_earlier_job(reply["earlier"])
+    )
+
+
+def _parse_earlier_job(reply: dict[str, Any]) -> EarlierJob:
+    return EarlierJob(reply["version"], reply["must_recompute"], reply["orphans"] or ())

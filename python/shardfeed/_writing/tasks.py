@@ -53,7 +53,6 @@ class Settings(NamedTuple):
     driver: tuple[str, int]  # process_id() of the process that called write()
     version: str  # the driver's BUILD
     image_format: ImageFormat
-    job_version: int
 
 
 class Outcome:
@@ -123,7 +122,6 @@ class WriteTask:
             True,
             settings.identity,
             settings.image_format,
-            settings.job_version,
         )
         rows.task_lock = executor_random.reserve()
         token = settings.identity.plan.get(TOKEN_KEY, "")

@@ -93,7 +93,7 @@ class ResultEncoder:
 
     def __getattr__(self, name: str) -> Any:
         """Delegate the attributes that the Loader looks up on a collate function to the wrapped Encoder."""
-        if name not in ("_keeps", "_known", "tracking"):
+        if name not in ("_keeps", "tracking"):
             raise AttributeError(name)
         return getattr(self._encoder, name)
 

@@ -42,12 +42,17 @@ def unwrap_typed_dataset(data: Any, has_transform: bool) -> Any:
     return data
 
 
+def is_subset(data: object) -> bool:
+    """Return whether `data` is a torch Subset, and not of a subclass."""
+    return type(data) is getattr(sys.modules.get("torch.utils.data"), "Subset", None)
+
+
 def _subset_to_select(data: Any) -> Any:
     """Convert a torch Subset to dataset.select(indices) if possible, or else return `data` unchanged.
 
     Subclasses of Subset are not converted, because they may modify the rows.
     """
-    if type(data) is not getattr(sys.modules.get("torch.utils.data"), "Subset", None) or not len(data):
+    if not is_subset(data) or not len(data):
         return data
     base_dataset = _subset_to_select(data.dataset)
     if not _has_column_types(base_dataset) or (

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+from functools import partial
 from typing import Any, Callable, Mapping, Optional, Sequence, Union
 
 from .._options.checks import integer, one_split, with_home
@@ -106,7 +107,7 @@ def write(
     images = ImageFormat.from_options(image_format, image_quality)
     transform = transforms.chain_transforms(data, transform, batched, names)
     try:
-        path, job_version = target.check(with_home(os.fsdecode(path)), bool(resume) or part is not None, source_urls(data, transform, names))
+        path, earlier = target.check(with_home(os.fsdecode(path)), bool(resume) or part is not None, source_urls(data, transform, names))
     except FileExistsError:
         target.check_swapped_arguments(data)
         raise
@@ -119,9 +120,14 @@ def write(
         if executor is not None:
             tasks = None if tasks is None else integer("tasks", tasks, 1)
             workers = 0 if num_workers is None else integer("num_workers", num_workers, 0)
-            return driver.write(path, data, names, rows_per_shard or 0, workers, transform, bool(resume), seed, executor, tasks, images, job_version)
-        rows = Rows(data, names, transform, num_workers, seed, transform is not None or part is not None or bool(resume), image_format=images, job_version=job_version)
-        return job.run(path, rows, rows_per_shard or 0, part, bool(resume))
+            return driver.write(path, data, names, rows_per_shard or 0, workers, transform, bool(resume), seed, executor, tasks, images, earlier)
+        saves_progress = transform is not None or part is not None or bool(resume)
+        make_rows = partial(Rows, data, names, transform, num_workers, seed, saves_progress, image_format=images)
+        rows = make_rows(earlier=earlier)
+        count = job.run(path, rows, rows_per_shard or 0, part, bool(resume))
+        if earlier.must_recompute and part is not None:
+            job.write_orphans(path, partial(make_rows, identity=rows.identity()), rows_per_shard or 0)
+        return count
 
 
 def _check_executor(executor: object, tasks: object, part: object) -> None:

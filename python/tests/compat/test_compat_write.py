@@ -1,5 +1,7 @@
 """A write job that an earlier release left unfinished, in a folder or a bucket, resumes with the same rows.
 
+A job of the format versions 1 to 3 is recomputed instead, unless it is finished.
+
 The fixtures were written by earlier releases: see internal/compat/testdata/record.
 If a test fails, change the code, not the fixtures.
 """
@@ -15,6 +17,7 @@ import shutil
 import subprocess
 import sys
 import tempfile
+import warnings
 from collections.abc import Callable, Iterable, Iterator
 from concurrent.futures import Future
 from datetime import date
@@ -24,7 +27,7 @@ from typing import Any
 
 import pytest
 from stores import KEY, SECRET, S3Bucket, s3, versitygw  # noqa: F401
-from test_compat import PARTIAL, RELEASES, all_since, distinct, record, released_case, since
+from test_compat import RELEASES, distinct, record, released_case
 from test_compat_datasets import digest
 
 import shardfeed
@@ -35,6 +38,7 @@ pytestmark = pytest.mark.filterwarnings("ignore")  # bytecode differs between Py
 # ruff: noqa: F811
 
 ROWS = 900
+SEED = 7
 # A job that reads files can resume only with the same source URL and working directory, so both must be fixed.
 SOURCE, WORKING_DIRECTORY = "s3://source/rows", "/"
 
@@ -118,7 +122,7 @@ def put_source(beside: S3Bucket) -> None:
 
 
 def write(path: str, data: object, rows_per_shard: int = 4, **options: Any) -> None:
-    shardfeed.write(path, data, rows_per_shard=rows_per_shard, num_workers=0, seed=7, resume=True, **options)
+    shardfeed.write(path, data, rows_per_shard=rows_per_shard, num_workers=0, seed=SEED, resume=True, **options)
 
 
 def write_parts(path: str, first: int) -> None:
@@ -175,19 +179,24 @@ TYPED_JOBS["iterable"] = write_iterable
 JOBS.update(TYPED_JOBS)
 
 
-def jobs_of(release: str) -> list[str]:
-    if release == "6d25c446":  # the first release whose shards record the format of their source
-        return ["frame-convert"]
-    if release in PARTIAL:
-        return []
-    if release in since("0c057455"):
-        return list(JOBS)
-    return [name for name in JOBS if name not in TYPED_JOBS] if release in since("39bebf54") else ["whole"]
-
+# For each of the format versions 1 to 3, a release and its one stored write job, which is also stored finished.
+RECOMPUTED = {"39bebf54": "whole", "0c057455": "executor", "71d2427d": "stream"}
+# The jobs that continue after their stored rows.
+RESUMED = {
+    "39bebf54": ["convert"],
+    "71d2427d": [name for name in JOBS if name.endswith("convert")],
+    "4b2b8afc": list(JOBS),
+    "6d25c446": ["frame-convert"],  # the first release whose shards record the format of their source
+}
 
 each_job = pytest.mark.parametrize(
-    "release, name", [(release, name) for release in all_since("332288a") for name in jobs_of(release)]
+    "release, name", [(release, name) for release in RESUMED for name in RESUMED[release]]
 )
+each_recomputed_job = pytest.mark.parametrize("release, name", list(RECOMPUTED.items()))
+
+
+def jobs_of(release: str) -> list[str]:
+    return RESUMED.get(release, []) + ([RECOMPUTED[release]] if release in RECOMPUTED else [])
 
 
 def fixture_of(release: str, name: str, place: str) -> pathlib.Path:
@@ -210,6 +219,21 @@ def types_of(shards: Iterable[bytes]) -> list[list[str]]:
 
 def types_in(folder: pathlib.Path) -> list[list[str]]:
     return types_of(path.read_bytes() for path in folder.rglob("*.arrow"))
+
+
+def files_in(folder: pathlib.Path) -> dict[str, bytes]:
+    files = [path for path in folder.rglob("*") if path.is_file() and path.name != ".lock"]
+    return {path.relative_to(folder).as_posix(): path.read_bytes() for path in files}
+
+
+def restore(fixture: pathlib.Path, to: pathlib.Path | S3Bucket) -> tuple[str, Callable[[], dict[str, bytes]]]:
+    """Copy fixture to a new folder or a bucket. Return the output's path, and a function that reads all files."""
+    if isinstance(to, pathlib.Path):
+        shutil.copytree(fixture, to)
+        return f"{to}/out", partial(files_in, to)
+    for key, content in files_in(fixture).items():
+        to.put(key, content)
+    return f"{to.url}/out", to.objects
 
 
 def check_kept(name: str, stored: set[Any], now: set[Any]) -> None:
@@ -240,10 +264,7 @@ def test_unfinished_write_resumes_in_folder(release, name, s3, tmp_path, monkeyp
 def test_unfinished_write_resumes_in_bucket(release, name, s3, monkeypatch):
     put_source(s3)
     monkeypatch.chdir(WORKING_DIRECTORY)
-    stored = fixture_of(release, name, "bucket")
-    for path in stored.rglob("*"):
-        if path.is_file():
-            s3.put(path.relative_to(stored).as_posix(), path.read_bytes())
+    restore(fixture_of(release, name, "bucket"), s3)
     shards = {key for key in s3.objects() if key.endswith(".arrow")}
     JOBS[name](f"{s3.url}/out", 1)
     assert rows_of(f"{s3.url}/out") == released_case("writes", release, name)["table"]
@@ -252,6 +273,49 @@ def test_unfinished_write_resumes_in_bucket(release, name, s3, monkeypatch):
     if name in TYPED_JOBS:
         types = types_of(content for key, content in s3.objects().items() if key.endswith(".arrow"))
         assert types == released_case("writes", release, name)["types"]
+
+
+def check_other_seed_is_rejected(name: str, out: str) -> None:
+    with pytest.MonkeyPatch.context() as patch, pytest.raises(ValueError, match="settings: seed changed from 7 to 8;"):
+        patch.setitem(globals(), "SEED", 8)
+        JOBS[name](out, 1)
+
+
+@pytest.mark.parametrize("place", ["folder", "bucket"])
+@each_recomputed_job
+def test_unfinished_write_of_earlier_version_is_recomputed(release, name, place, s3, tmp_path, monkeypatch):
+    put_source(s3)
+    monkeypatch.chdir(WORKING_DIRECTORY)
+    out, read_files = restore(fixture_of(release, name, place), s3 if place == "bucket" else tmp_path / "folder")
+    stored = read_files()
+    check_other_seed_is_rejected(name, out)
+    assert read_files() == stored
+
+    with monkeypatch.context() as patch, pytest.raises(OSError, match="the disk went away"):
+        patch.setenv("FAIL_AT", "300")  # in part 0, which was done if the job has two parts
+        with pytest.warns(UserWarning, match="recomputes those rows"):
+            JOBS[name](out, 1)
+    JOBS[name](out, 1)  # this runs only part 1 of "whole"
+    assert rows_of(out) == released_case("writes", release, name)["table"]
+    files = read_files()
+    assert {part["version"] for part in json.loads(files["out/.written"])} == {4}
+    shards = {"out/" + shard["name"] for shard in json.loads(files["out/index.json"])["shards"]}
+    assert set(files) == {"out/.written", "out/.lengths", "out/index.json", *shards}
+    assert not shards & set(stored)
+
+
+@each_recomputed_job
+def test_finished_write_of_earlier_version_is_kept(release, name, s3, tmp_path, monkeypatch):
+    put_source(s3)
+    monkeypatch.chdir(WORKING_DIRECTORY)
+    out, read_files = restore(fixture_of(release, name, "finished"), tmp_path / "folder")
+    stored = read_files()
+    check_other_seed_is_rejected(name, out)
+    with warnings.catch_warnings():
+        warnings.simplefilter("error", UserWarning)
+        JOBS[name](out, 0)
+    assert read_files() == stored
+    assert rows_of(out) == released_case("writes", release, name)["table"]
 
 
 def leave_unfinished(name: str, path: str) -> None:
@@ -271,6 +335,8 @@ def record_job(release: str, name: str, bucket: S3Bucket) -> dict[str, object]:
         file.write_bytes(content)
     with tempfile.TemporaryDirectory() as temporary:
         JOBS[name](f"{temporary}/whole", 0)
+        if RECOMPUTED.get(release) == name:
+            shutil.copytree(f"{temporary}/whole", fixture_of(release, name, "finished") / "out")
         return {"name": name, "table": rows_of(f"{temporary}/whole"), "types": types_in(pathlib.Path(temporary))}
 
 

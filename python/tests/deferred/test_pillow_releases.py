@@ -23,7 +23,6 @@ from test_guarantees import ROWS, compare_rows, make_jpeg_bytes, open_image, thu
 from shardfeed._base import lazy_pixels
 from shardfeed._feed import lazy_images, originals
 from shardfeed._imaging import stock
-from shardfeed._writing.released import images as released_images
 
 
 def result_or_error(call: Callable[[], object]) -> object:
@@ -66,7 +65,6 @@ def stream_image(file: bytes) -> Any:
 LAZY_IMAGES: dict[str, Callable[[bytes], Any]] = {
     "stream": stream_image,
     "write": lambda file: originals.Original(file, "a file", rgb=True).open_image(),
-    "released write": lambda file: released_images.load_image(file, "a file", True, (200, 160)),
 }
 
 

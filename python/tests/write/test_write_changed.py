@@ -2,7 +2,6 @@
 
 import io
 
-import numpy
 import pyarrow
 import pyarrow.parquet
 from PIL import Image
@@ -48,12 +47,6 @@ def test_partly_modified_list_is_not_cast_back_to_float32(tmp_path):
         tmp_path / "a.parquet", 1, as_="numpy", num_workers=0, transform=lambda row: {"v": [row["v"][0], 0.1]}
     )
     assert next(iter(loader))["v"].tolist() == [[1.0, 0.1]]
-
-
-def test_restore_dtype_preserves_out_of_range_values(tmp_path):
-    from shardfeed._writing.released.column_types import PreservedTypes
-
-    assert PreservedTypes({"n": "uint8"}, {}).restore_dtype("n", numpy.array([1, -1])).tolist() == [1, -1]
 
 
 def test_dict_keys_resembling_type_tags_round_trip(tmp_path):

@@ -3,7 +3,7 @@
 import pytest
 
 from shardfeed import Dataset, Loader, write
-from shardfeed._writing import target
+from shardfeed._writing import views
 
 datasets = pytest.importorskip("datasets")
 torch = pytest.importorskip("torch")
@@ -58,13 +58,31 @@ def test_concat_dataset_warns_about_column_types(tmp_path):
         assert write(tmp_path / "out", torch.utils.data.ConcatDataset([make_labeled_dataset()] * 2), num_workers=0) == 8
 
 
-def test_write_started_by_older_release_can_be_finished(tmp_path, monkeypatch):
+def set_job_version_to_3(record):
+    assert '"version":4' in record.read_text()
+    record.write_text(record.read_text().replace('"version":4', '"version":3'))
+
+
+def test_subset_that_version_3_did_not_unwrap_is_recomputed(tmp_path, monkeypatch):
     subset = Subset(make_labeled_dataset(), [3, 1])
     with monkeypatch.context() as patch:
-        patch.setattr(target, "check", lambda path, *_: (path, target.UNTYPED_VIEWS_VERSION))
+        patch.setattr(views, "unwrap_typed_dataset", lambda data, _: data)
         write(tmp_path / "out", subset, part=(0, 2), num_workers=0)
-    write(tmp_path / "out", subset, part=(1, 2), num_workers=0)
-    assert Dataset(tmp_path / "out").column("x").tolist() == [3.5, 1.5]
+    set_job_version_to_3(tmp_path / ".out.writing/0/part.json")
+    with pytest.raises(ValueError, match="number of rows changed from 2 to 3"):
+        write(tmp_path / "out", Subset(subset.dataset, [3, 1, 0]), part=(1, 2), num_workers=0)
+    with pytest.warns(UserWarning, match="recomputes those rows"):
+        write(tmp_path / "out", subset, part=(1, 2), num_workers=0)
+    assert_values_and_types(tmp_path / "out", [3.5, 1.5])
+
+
+def test_formatted_stream_that_version_3_did_not_unwrap_is_accepted(tmp_path, monkeypatch):
+    stream = make_labeled_dataset().to_iterable_dataset().with_format("torch")
+    with monkeypatch.context() as patch:
+        patch.setattr(views, "unwrap_typed_dataset", lambda data, _: data)
+        write(tmp_path / "out", stream, resume=True, num_workers=0)
+    set_job_version_to_3(tmp_path / "out/.written")
+    assert write(tmp_path / "out", stream, resume=True, num_workers=0) == 4
 
 
 def test_overridden_getitem_of_subset_subclass_is_used(tmp_path):

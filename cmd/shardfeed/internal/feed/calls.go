@@ -132,8 +132,6 @@ func (s *server) dispatch(ctx context.Context, c Call) ([]byte, error) {
 		return json.Marshal(cmp.Or(truncate(s.jobs.DescribePending()), s.stall.cause()))
 	case c.Warnings:
 		return json.Marshal(nil)
-	case c.Next && s.scan != nil:
-		return s.nextRows(ctx)
 	case s.scan != nil:
 		return nil, errUnknownCall
 	case c.Seek != nil:

@@ -170,7 +170,6 @@ func (s *server) open(ctx context.Context, c callConn) error {
 	if err := s.setColumns(); err != nil {
 		return err
 	}
-	s.setLegacyColumnTypes(ctx)
 	return s.loadDeclaredTypes(ctx)
 }
 

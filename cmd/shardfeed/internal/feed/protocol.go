@@ -106,7 +106,7 @@ type Streaming struct {
 type Scanning struct {
 	// OnlyList requests only Table.Listing.
 	OnlyList bool
-	// Rows is set if Python will read the rows, with Call.Next.
+	// Rows is set if Python will read the rows, with Call.Advance.
 	Rows bool
 	// Known is the Table.Known value from an earlier process, and Files lists the indices of the files to read. If
 	// they are nil, all files are read.
@@ -177,10 +177,6 @@ type Column struct {
 	batch.Field
 	Kind string `json:"kind"` // as in pipeline.Pipeline.Columns
 	Pad  bool   `json:"pad"`  // rows are padded to the length of the longest in the batch
-
-	// The following fields are set only for legacy writes: see setLegacyColumnTypes.
-	Unit   time.Duration         `json:"unit,omitempty"`   // unit of a time column
-	Fields map[string]batch.Type `json:"fields,omitempty"` // types of nested numeric fields, by flattened name
 }
 
 // Call is a request from Python to an open pipeline. The field that is set selects the operation. Results are JSON,
@@ -204,8 +200,6 @@ type Call struct {
 	Replacement *Replacement
 	// Allowed restricts the samples that Rows and Replacement may use as replacements. Empty means no restriction.
 	Allowed skipping.Bits
-	// Next requests the next rows of the scan opened by Request.Scan: see server.nextRows.
-	Next bool
 	// Files names the columns whose images Rows should leave undecoded.
 	Files []string
 	// Photos, an alternative to Files, lets Rows defer JPEG decoding: see rows.Reader.RowsWithDeferredJPEGs.

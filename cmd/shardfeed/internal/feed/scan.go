@@ -2,14 +2,11 @@ package feed
 
 import (
 	"context"
-	"encoding/json"
 	"fmt"
 	"io"
 	"sync/atomic"
 
 	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/feed/rows"
-	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/input"
-	"github.com/shardfeed/shardfeed/internal/base/fault"
 	"github.com/shardfeed/shardfeed/internal/engine"
 	"github.com/shardfeed/shardfeed/internal/remote/redact"
 	"github.com/shardfeed/shardfeed/internal/storage"
@@ -18,10 +15,6 @@ import (
 // rowBits is the number of low bits that hold the row number in a scan's sample index. The higher bits hold the file
 // index.
 const rowBits = 36
-
-// scanWindow limits the data that one Call.Next reads. It is small because decoded images are much larger than their
-// files.
-var scanWindow = storage.WindowLimit{Rows: 256, Bytes: 4 << 20}
 
 // fileScan is the state of a single sequential pass over a list of files. It reads one window (a group of consecutive
 // rows) at a time. See Request.Scan.
@@ -33,32 +26,23 @@ type fileScan struct {
 	first   *storage.Window // the first window, if kept open because the rows.Reader uses its table
 	badRows atomic.Int64    // number of bad rows skipped
 
-	limit    storage.WindowLimit
-	multiple int // see shards.Scanner.EndAtMultiples
-
 	// window is the window that Call.Advance is consuming, or nil. nextRow is the index of its first unread row.
 	window  *storage.Window
 	nextRow int
 }
 
-// scanResult is the metadata that Call.Next and Call.Advance return about the rows they have read.
+// scanResult is the metadata that Call.Advance returns about the rows it has read.
 type scanResult struct {
-	File  string   `json:"file"`  // the file that all returned rows came from; "" at the end of the scan
-	Names []string `json:"names"` // the keys of a row's dict
-	Bad   int64    `json:"bad"`   // number of bad rows skipped so far
-
-	// The following fields are set only by Call.Advance. Blocks is empty only at the end of the scan.
+	Names   []string    `json:"names"` // the keys of a row's dict
+	Bad     int64       `json:"bad"`   // number of bad rows skipped so far
 	Skipped int         `json:"skipped"`
-	Blocks  []heldBlock `json:"blocks"`
+	Blocks  []heldBlock `json:"blocks"` // empty only at the end of the scan
 }
 
 // openScan opens the requested files for a sequential scan, and stores their metadata in s.table.
 func (s *server) openScan(ctx context.Context, cfg engine.Config) (err error) {
 	r, t := s.request, &s.table
-	c := &fileScan{cfg: cfg, files: r.Scan.Files, limit: scanWindow, multiple: 1}
-	if r.Keep == rows.KeepSource {
-		c.limit, c.multiple = writeScanLimit, transformBatchSize
-	}
+	c := &fileScan{cfg: cfg, files: r.Scan.Files}
 	s.scan = c
 	opts := rows.Options(cfg.Options)
 	opts.Context = ctx
@@ -104,54 +88,7 @@ func (s *server) initRowReader(ctx context.Context, t *storage.Table) (err error
 	if err := s.setColumns(); err != nil {
 		return err
 	}
-	s.setLegacyColumnTypes(ctx)
 	return s.loadDeclaredTypes(ctx)
-}
-
-// nextRows handles Call.Next by reading the next rows of the scan. It returns a JSON-encoded scanResult prefixed by
-// its int64 length, followed by the encoded rows unless the scan has ended. Each row's sample index is file<<rowBits
-// | row.
-func (s *server) nextRows(ctx context.Context) ([]byte, error) {
-	var result scanResult
-	var payload []byte
-	w, err := s.scan.next(ctx)
-	if err == nil {
-		result.File = redact.Text(s.scan.stream.Path(s.scan.fileName()))
-		payload, err = s.encodeWindow(ctx, w)
-	}
-	if fault.KindOf(err) == fault.BadOption {
-		return nil, invalidRequest{err}
-	}
-	if err != nil && (w != nil || err != io.EOF) {
-		return nil, err
-	}
-	result.Names = s.table.Names
-	result.Bad = s.scan.badRows.Load()
-	text, err := json.Marshal(result)
-	return append(append(appendInt64s(nil, int64(len(text))), text...), payload...), err
-}
-
-// encodeWindow encodes the rows of w for Python and closes w. If s.rows is not set up yet, it is initialized from w,
-// which then stays open.
-func (s *server) encodeWindow(ctx context.Context, w *storage.Window) ([]byte, error) {
-	c := s.scan
-	if s.rows == nil {
-		c.first = w
-		if err := s.initRowReader(ctx, w.Table); err != nil {
-			return nil, invalidRequest{err}
-		}
-	} else {
-		defer w.Close()
-	}
-	b, err := input.ReadRows(ctx, w.Table, 0, w.Len())
-	if err != nil {
-		return nil, err
-	}
-	defer b.Release()
-	for i := range b.Samples { // sample indices seed the random crops
-		b.Samples[i] = c.files[0]<<rowBits | (w.Spans[0].Row + i)
-	}
-	return s.rows.Encode(ctx, b, false, w.File)
 }
 
 // fileName returns the name of the file being read.
@@ -165,8 +102,8 @@ func (c *fileScan) next(ctx context.Context) (*storage.Window, error) {
 			return nil, fmt.Errorf("feed: internal error: file index %d is out of range for the stream's files", c.files[0])
 		}
 		if c.scanner == nil {
-			c.scanner = c.stream.Scan(ctx, []string{c.fileName()}, 0, c.limit)
-			c.scanner.EndAtMultiples(c.multiple)
+			c.scanner = c.stream.Scan(ctx, []string{c.fileName()}, 0, writeScanLimit)
+			c.scanner.EndAtMultiples(transformBatchSize)
 		}
 		w, err := c.scanner.Next()
 		if err != io.EOF { // not errors.Is: the error of a truncated file may wrap io.EOF

@@ -75,7 +75,7 @@ func newWriteCommand() *cobra.Command {
 }
 
 // checkOutput verifies that out is writable and is not inside any of the source paths, which it reads from input as a
-// JSON list. If allowFinished is true, out may already contain a finished write, and the job's format version is
+// JSON list. If allowFinished is true, out may already contain a finished write, and a writing.EarlierJob is
 // written to responses.
 func checkOutput(ctx context.Context, out string, allowFinished bool, input io.Reader, responses io.Writer) error {
 	var sources []string
@@ -88,11 +88,11 @@ func checkOutput(ctx context.Context, out string, allowFinished bool, input io.R
 	if err := writing.Check(ctx, out, allowFinished); err != nil || !allowFinished {
 		return err
 	}
-	version, err := writing.Version(ctx, out)
+	earlier, err := writing.FindEarlierJob(ctx, out)
 	if err != nil {
 		return err
 	}
-	return json.NewEncoder(responses).Encode(map[string]int{"version": version})
+	return json.NewEncoder(responses).Encode(earlier)
 }
 
 // newWarningPrinter returns a function that prints warnings to the given file descriptor, or discards them if it is

@@ -44,9 +44,8 @@
 // the process is killed, and only this table survives. The next attempt tells Python to start at source row 2, which
 // produces its two rows again. Go drops the first, because it is already stored (source.go).
 //
-// # Legacy format
+// # Earlier job versions
 //
-// A job started by v0.2.0 or v0.3.0 is resumed in the format of those releases. Python encodes all values as flat
-// columns and exact columns (see legacy_keys.go), and a recovery log preserves the rows of the open table. The
-// files legacy_*.go implement this format.
+// A job that was started with an earlier format version is checked like any other, but its rows are recomputed. See
+// migrate.go.
 package writing

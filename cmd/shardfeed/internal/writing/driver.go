@@ -15,11 +15,13 @@ import (
 type jobSummary struct {
 	Finished bool `json:"finished"`
 	Parts    int  `json:"parts"` // number of parts that the job is split into; 0 if there is no job
-	Version  int  `json:"version"`
 	job.Fingerprint
-	Progress map[int]partSummary `json:"progress"` // keyed by part index; omits parts that have not started
+	Progress map[int]partSummary `json:"progress"` // keyed by part index; omits parts that have not started, or are obsolete
+	Earlier  EarlierJob          `json:"earlier"`
 
-	dir string // the directory or URL where the rows are stored
+	dir    string          // the directory or URL where the rows are stored
+	first  state           // the settings that Parts and Fingerprint were taken from
+	latest job.Fingerprint // the fingerprint of the parts in Progress
 }
 
 type partSummary struct {
@@ -35,8 +37,7 @@ func loadJobSummary(ctx context.Context, out string, target output.Target) (jobS
 		return jobSummary{}, err
 	}
 	if status.Receipt != nil {
-		var states []state
-		err := unmarshalSaved(out, status.Receipt, &states)
+		states, err := parseReceipt(out, status.Receipt)
 		o := jobSummary{Finished: true, dir: out}
 		for i, s := range states {
 			o.addPart(i, s)
@@ -50,7 +51,15 @@ func loadJobSummary(ctx context.Context, out string, target output.Target) (jobS
 	}
 	o.initSettings(plan)
 	for i, recorded := range status.Parts {
-		s, _, err := decodePartState(plan, recorded)
+		var partPlan state
+		if err := unmarshalSaved(recorded.Name, recorded.Plan, &partPlan); err != nil {
+			return o, err
+		}
+		o.Earlier.addPart(i, partPlan, recorded.Done)
+		if partPlan.isEarlierVersion() {
+			continue
+		}
+		s, _, err := decodePartState(partPlan, recorded)
 		if err != nil {
 			return o, err
 		}
@@ -59,16 +68,18 @@ func loadJobSummary(ctx context.Context, out string, target output.Target) (jobS
 	return o, nil
 }
 
-// initSettings copies the job's part count, fingerprint and version from s, unless they are already set.
+// initSettings copies the job's part count and fingerprint from s, unless they are already set.
 func (o *jobSummary) initSettings(s state) {
 	if o.Parts == 0 {
-		o.Parts, o.Fingerprint, o.Version = s.Parts, redactSecrets(s.Fingerprint), s.Version
+		o.Parts, o.Fingerprint, o.first = s.Parts, redactSecrets(s.Fingerprint), s
+		o.Earlier.addSettings(s)
 		o.Progress = map[int]partSummary{}
 	}
 }
 
 func (o *jobSummary) addPart(part int, s state) {
 	o.initSettings(s)
+	o.latest = redactSecrets(s.Fingerprint)
 	s.Used = cmp.Or(s.Used, s.Rows) // earlier releases did not store Used
 	o.Progress[part] = partSummary{s.progress, s.Probe}
 }
@@ -87,12 +98,6 @@ func Check(ctx context.Context, out string, allowFinished bool) error {
 		return output.Occupied(out)
 	}
 	return err
-}
-
-// Version returns the format version of the job that writes to out, or the version for new jobs if there is none.
-func Version(ctx context.Context, out string) (int, error) {
-	o, err := loadJobSummary(ctx, out, Job{}.outputJob(out, pythonConn{}).Target())
-	return cmp.Or(o.Version, currentVersion), err
 }
 
 // Watch responds to each line of input with a line of JSON that summarizes the job's progress. If the request sets
@@ -143,7 +148,7 @@ func Begin(ctx context.Context, out string, input io.Reader, responses io.Writer
 	}
 	o, err := loadJobSummary(ctx, out, target)
 	if err == nil && o.Parts > 0 {
-		err = j.checkCompatible(state{Version: o.Version, Parts: o.Parts, Fingerprint: o.Fingerprint}, o.dir)
+		err = j.checkCompatible(o.first, o.dir)
 	}
 	if err != nil || o.Finished {
 		return err
@@ -166,10 +171,11 @@ func Join(ctx context.Context, out string, responses io.Writer) error {
 		return err
 	}
 	incomplete := inputErrorf("output %s is incomplete because some parts have not been written; call write() again with resume=True", out)
-	if o.Parts == 0 {
+	if len(o.Progress) == 0 {
 		return incomplete
 	}
-	p := &part{Job: Job{Version: o.Version, Parts: o.Parts, Resume: true, Driven: true, Fingerprint: o.Fingerprint}, out: out, hasSentStatus: true}
+	j := Job{Parts: o.Parts, Resume: true, Driven: true, Fingerprint: o.latest, EarlierPlan: o.Plan}
+	p := &part{Job: j, out: out, hasSentStatus: true}
 	complete, err := p.run(ctx, output.Writer{}, true)
 	if err != nil {
 		return err

@@ -21,25 +21,21 @@ import (
 
 // Job holds the settings for writing one part of a dataset. A part is one process's share of the rows.
 type Job struct {
-	Version     int // format version: see [Version]
 	Part, Parts int
 	First       int  // index of the part's first source row, for error messages
 	Resume      bool // whether to resume an unfinished part, instead of starting it again
 	Driven      bool // whether a coordinating process calls Join; if so, this part ignores the others
 	job.Fingerprint
 
-	// These fields are used only by the legacy format. Classes maps untransformed columns to their class names.
-	// SourceClasses does the same for the source's columns, which column.ClassesOf refers to.
-	Classes, SourceClasses map[string][]string
+	// EarlierPlan, if not nil, is the Plan that the job's earlier format version would have stored for this write.
+	EarlierPlan map[string]string
+	// IsAdopted is true if the caller was not asked to write this part, but found it orphaned: see migrate.go.
+	IsAdopted bool
 
 	rowsPerShard int
 	isTemporary  bool // if true, the write cannot be resumed, and a failure leaves no files behind
 
 	savesPartialShards bool // whether the rows of an unfinished shard are saved for resuming; false for object stores
-
-	// These fields are set only for the legacy format.
-	isArrowInput  bool // whether the input is in Arrow's IPC format, instead of rowBatches
-	isSingleTable bool // whether all shards go into one table, which can't be resumed
 }
 
 // status is the message that tells Python how much of a part (one process's share of a write) is already stored.
@@ -78,7 +74,6 @@ func Write(ctx context.Context, out string, rowsPerShard int, input io.Reader, r
 		Job *Job
 		// Schema is an empty Arrow stream that carries the source's schema, if Python reads the source itself.
 		Schema []byte
-		Arrow  bool // see Job.isArrowInput
 	}
 	err := readJSONLine(p.in, &request)
 	if err != nil {
@@ -89,12 +84,12 @@ func Write(ctx context.Context, out string, rowsPerShard int, input io.Reader, r
 			return InputError{err}
 		}
 	}
-	p.Job = Job{Version: currentVersion, Parts: 1, isTemporary: true}
+	p.Job = Job{Parts: 1, isTemporary: true}
 	if request.Job != nil {
 		p.Job = *request.Job
 		p.Fingerprint = redactSecrets(p.Fingerprint)
 	}
-	p.rowsPerShard, p.isArrowInput = rowsPerShard, request.Arrow
+	p.rowsPerShard = rowsPerShard
 	w := output.Writer{Write: func(a output.Attempt, recorded output.Part) error { return p.write(ctx, a, recorded) }}
 	_, err = p.run(ctx, w, !p.Driven)
 	if err == nil && p.isIncomplete {
@@ -109,7 +104,6 @@ func (p *part) run(ctx context.Context, w output.Writer, shouldJoin bool) (compl
 	j := p.outputJob(p.out, p.pythonConn)
 	p.committer = tableCommitter{dir: j.Target().Name(), isObjectStore: upload.IsURL(p.out)}
 	p.savesPartialShards = !p.committer.isObjectStore && !p.isTemporary
-	p.isSingleTable = !p.committer.isObjectStore && p.isArrowInput
 	if !p.Driven && !p.isTemporary {
 		j.Compare = p.loadPeerProbe
 	}
@@ -153,7 +147,6 @@ type part struct {
 	blocks        *BlockStore
 	declared      []coltype.Type // the source's schema, if Python reads the source itself
 	current       openTable      // the shard being written
-	legacyTable   legacyTable    // replaces current in the legacy format
 }
 
 // pythonConn is the connection to the Python process that supplies the rows.
@@ -206,15 +199,15 @@ func (p *part) sendStatus(s status) error {
 // completion record stored in the output. Unless a status was already sent, it then tells Python that the write is
 // done.
 func (p *part) verifyFinishedOutput(receipt []byte) error {
-	var states []state
-	if err := unmarshalSaved(p.out, receipt, &states); err != nil {
+	states, err := parseReceipt(p.out, receipt)
+	if err != nil {
 		return err
 	}
 	var s state
 	if len(states) > 0 {
 		s = states[min(p.Part, len(states)-1)]
 	}
-	err := p.checkCompatible(s, p.out)
+	err = p.checkCompatible(s, p.out)
 	if err == nil && !p.hasSentStatus {
 		err = p.sendStatus(status{progress: progress{Rows: s.Rows, Done: true}, Probes: []json.RawMessage{s.Probe}, Dir: p.out})
 	}
@@ -233,7 +226,6 @@ func (p *part) loadPeerProbe(text json.RawMessage) (bool, error) {
 // write restores the progress saved by earlier attempts and reports it to Python. It then receives and stores the
 // remaining rows.
 func (p *part) write(ctx context.Context, a output.Attempt, recorded output.Part) (err error) {
-	defer p.legacyTable.abort()
 	defer p.current.suspend()
 	p.committer.Attempt = a
 	if p.committer.isObjectStore {
@@ -253,15 +245,7 @@ func (p *part) write(ctx context.Context, a output.Attempt, recorded output.Part
 	}
 	p.isIncomplete = true
 	p.saves.began = time.Now()
-	switch {
-	case !p.isLegacy():
-		err = p.receiveBlocks(ctx)
-	case p.isArrowInput:
-		err = p.receiveArrow(ctx)
-	default:
-		err = p.receiveBatches(ctx)
-	}
-	if err != nil {
+	if err := p.receiveBlocks(ctx); err != nil {
 		return err
 	}
 	p.state.Done = true

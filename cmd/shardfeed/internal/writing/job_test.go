@@ -44,6 +44,12 @@ func tokensForRow(row int) []int32 {
 	return slices.Repeat([]int32{int32(row)}, 1+row%3)
 }
 
+// rowBatch is the transform's output for a range of input rows.
+type rowBatch struct {
+	sourceRows
+	Data []batch.Column
+}
+
 func makeRowBatch(first, end int) (b rowBatch) {
 	var rows [][]int32
 	for row := first; row < end; row++ {
@@ -58,7 +64,7 @@ func makeRowBatch(first, end int) (b rowBatch) {
 		if end <= 70 {
 			c = batch.Values("x", slices.Concat(rows...), 2)
 		}
-		b.Columns, b.Data = []column{{Field: c.Field}}, []batch.Column{c}
+		b.Data = []batch.Column{c}
 	}
 	return b
 }
@@ -67,9 +73,9 @@ func makeRowBatch(first, end int) (b rowBatch) {
 func appendBlock(out []byte, b rowBatch) ([]byte, error) {
 	h := header{sourceRows: b.sourceRows, Tuples: true}
 	var data []byte
-	for i, c := range b.Data {
+	for _, c := range b.Data {
 		piece := pieceHeader{Kind: "number", Type: c.Type, Shape: c.Shape, Rows: c.Rows, Array: true}
-		h.Columns = append(h.Columns, columnHeader{Name: b.Columns[i].Name, Pieces: []pieceHeader{piece}})
+		h.Columns = append(h.Columns, columnHeader{Name: c.Name, Pieces: []pieceHeader{piece}})
 		data = slices.Concat(data, batch.Values("", c.Offsets).Data, c.Data)
 	}
 	text, err := json.Marshal(h)
@@ -77,20 +83,9 @@ func appendBlock(out []byte, b rowBatch) ([]byte, error) {
 	return slices.Concat(out, text, []byte("\n"), data), err
 }
 
-// jobVersion is the job format version that the current subtest uses.
-var jobVersion = currentVersion
-
-// forEachJobVersion runs test as a subtest with the legacy job format, and again with the current one.
-func forEachJobVersion(t *testing.T, test func(t *testing.T)) {
-	jobVersion = legacyVersion
-	t.Run("released", test)
-	jobVersion = currentVersion
-	t.Run("typed", test)
-}
-
 // encodedSize returns the number of bytes that fakePython sends for the given number of leading input rows.
 func encodedSize(rows int) int {
-	p := fakePython{Job: Job{Parts: inputRows / rows, Version: jobVersion}, batchSize: 7}
+	p := fakePython{Job: Job{Parts: inputRows / rows}, batchSize: 7}
 	_ = p.sendRemainingRows(0) // any error recurs when the test sends the same rows
 	return p.input.Len()
 }
@@ -122,14 +117,10 @@ func (p *fakePython) sendRemainingRows(rowsConsumed int) (err error) {
 	if p.makeBatch == nil {
 		p.makeBatch = makeRowBatch
 	}
-	appendTo := appendBlock
-	if p.isLegacy() {
-		appendTo = func(out []byte, b rowBatch) ([]byte, error) { return b.appendTo(out) }
-	}
 	var input []byte
 	end := (p.Part + 1) * inputRows / p.Parts
 	for row := p.Part*inputRows/p.Parts + rowsConsumed; row < end && err == nil; row += p.batchSize {
-		input, err = appendTo(input, p.makeBatch(row, min(row+p.batchSize, end)))
+		input, err = appendBlock(input, p.makeBatch(row, min(row+p.batchSize, end)))
 	}
 	p.input.Write(append(input, "{}\n"...))
 	return err
@@ -137,10 +128,8 @@ func (p *fakePython) sendRemainingRows(rowsConsumed int) (err error) {
 
 func (p fakePython) runJob(t *testing.T, out string) error {
 	p.batchSize, p.maxBytes = cmp.Or(p.batchSize, 7), cmp.Or(p.maxBytes, 1e6)
-	p.Version = jobVersion
 	request := map[string]Job{"job": p.Job}
 	if p.isTemporary {
-		p.Version = currentVersion
 		request = nil
 		if err := p.sendRemainingRows(0); err != nil {
 			return err
@@ -211,12 +200,10 @@ func newS3DestinationAndBucket(t *testing.T) (destination, *testserver.Bucket) {
 	}}, b
 }
 
-// forEachDestination runs test against a local directory and a fake S3 bucket, with each job format version.
+// forEachDestination runs test against a local directory and a fake S3 bucket.
 func forEachDestination(t *testing.T, test func(t *testing.T, newPlace func(*testing.T) destination)) {
-	forEachJobVersion(t, func(t *testing.T) {
-		t.Run("folder", func(t *testing.T) { test(t, newLocalDestination) })
-		t.Run("store", func(t *testing.T) { test(t, newS3Destination) })
-	})
+	t.Run("folder", func(t *testing.T) { test(t, newLocalDestination) })
+	t.Run("store", func(t *testing.T) { test(t, newS3Destination) })
 }
 
 // verifyAndReadShards checks that the output contains the expected rows and no leftover files. It returns the
@@ -228,7 +215,11 @@ func (p destination) verifyAndReadShards(t *testing.T) (contents []string) {
 		t.Fatal(err)
 	}
 	defer table.Close()
-	b, err := table.Read(t.Context(), stepForRange(0, table.Len()))
+	var all batch.Step
+	for row := range table.Len() {
+		all.Samples = append(all.Samples, row)
+	}
+	b, err := table.Read(t.Context(), all)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -276,17 +267,15 @@ func fingerprintWithSeed(seed string) job.Fingerprint {
 	return job.Fingerprint{Plan: map[string]string{"seed": seed}}
 }
 
-// corruptRowLog flips a random bit in one of the files in which an interrupted job saved its unfinished shard. It
+// corruptSavedRows flips a random bit in one of the files in which an interrupted job saved its unfinished shard. It
 // does nothing if there are no such files.
-func corruptRowLog(t *testing.T, out string, random *rand.Rand) {
-	logs, _ := filepath.Glob(filepath.Join(filepath.Dir(out), "*/0/*", logName))
-	if saved, _ := filepath.Glob(filepath.Join(filepath.Dir(out), "*/0/*/*/saved")); saved != nil {
-		logs, _ = filepath.Glob(filepath.Join(filepath.Dir(saved[0]), "*"))
-	}
-	if logs == nil {
+func corruptSavedRows(t *testing.T, out string, random *rand.Rand) {
+	saved, _ := filepath.Glob(filepath.Join(filepath.Dir(out), "*/0/*/*/saved"))
+	if saved == nil {
 		return
 	}
-	name := logs[random.IntN(len(logs))]
+	files, _ := filepath.Glob(filepath.Join(filepath.Dir(saved[0]), "*"))
+	name := files[random.IntN(len(files))]
 	if data, _ := os.ReadFile(name); len(data) > 0 {
 		data[random.IntN(len(data))] ^= 4
 		if err := os.WriteFile(name, data, 0o666); err != nil {
@@ -296,7 +285,7 @@ func corruptRowLog(t *testing.T, out string, random *rand.Rand) {
 }
 
 // A job that is repeatedly interrupted at random points and resumed writes the same shards as an uninterrupted job,
-// even if its recovery logs are corrupted between attempts.
+// even if its saved rows are corrupted between attempts.
 func TestResumedJobMatchesUninterruptedJob(t *testing.T) {
 	defer func(n int) { shardBytes = n }(shardBytes)
 	shardBytes = 100
@@ -324,7 +313,7 @@ func TestResumedJobMatchesUninterruptedJob(t *testing.T) {
 					if upload.IsURL(p.out) { // with object storage, an attempt makes progress only by completing a shard
 						most += 100
 					} else if random.IntN(5) == 0 {
-						corruptRowLog(t, p.out, random)
+						corruptSavedRows(t, p.out, random)
 					}
 				}
 				if !slices.Equal(p.verifyAndReadShards(t), whole.verifyAndReadShards(t)) {
@@ -398,7 +387,7 @@ func writeFirstOfTwoParts(t *testing.T, out string, afterRecord func(a output.At
 	if runtime.GOOS == "windows" {
 		t.Skip("Windows neither syncs a directory, nor removes one that is locked")
 	}
-	python := &fakePython{Job: Job{Version: currentVersion, Parts: 2}, batchSize: 7}
+	python := &fakePython{Job: Job{Parts: 2}, batchSize: 7}
 	p = &part{Job: python.Job, pythonConn: newPythonConn(&python.input, python), out: out}
 	write := func(a output.Attempt, recorded output.Part) error {
 		done := func(note json.RawMessage) error {
@@ -511,12 +500,10 @@ func TestDriverCanBeginDiscardAndFinishJob(t *testing.T) {
 	forEachDestination(t, func(t *testing.T, newPlace func(*testing.T) destination) {
 		p, ctx := newPlace(t), t.Context()
 		begin := func(j Job) error {
-			j.Version = jobVersion
 			return Begin(ctx, p.out, jsonLineReader(j), io.Discard)
 		}
 		part := func(j Job, i int) fakePython {
 			j.Part, j.Driven, j.Resume, j.rowsPerShard = i, true, true, 5
-			j.Classes = map[string][]string{"x": {"a", "b"}}
 			return fakePython{Job: j}
 		}
 		old, job := Job{Parts: 2, Fingerprint: fingerprintWithSeed("1")}, Job{Parts: 3, Fingerprint: fingerprintWithSeed("2")}
@@ -570,15 +557,6 @@ func TestDriverCanBeginDiscardAndFinishJob(t *testing.T) {
 		}
 		if err := Check(ctx, p.out, false); !errors.Is(err, fs.ErrExist) {
 			t.Errorf("got %v for a finished output", err)
-		}
-
-		table, err := storage.Open(p.out, storage.Options{})
-		if err != nil {
-			t.Fatal(err)
-		}
-		defer table.Close()
-		if got := table.Columns()[0].Classes; jobVersion == legacyVersion && len(got) != 2 { // the first shard was rewritten
-			t.Errorf("got classes %q, want 2 classes", got)
 		}
 	})
 }

@@ -32,11 +32,7 @@ func (p *part) join(ctx context.Context, a output.Attempt, parts []output.Part) 
 		return nil, errors.Join(inputErrorf("nothing to write: the dataset has no rows, "+
 			"or the transform returned None for every row"), a.Clean())
 	}
-	if p.isLegacy() {
-		err = unifyLegacySchemas(ctx, a, parts)
-	} else {
-		err = output.Fit(ctx, a, parts, listsAreTensors, 0)
-	}
+	err = output.Fit(ctx, a, parts, listsAreTensors, 0)
 	if _, isClash := errors.AsType[output.Clash](err); isClash {
 		return nil, InputError{err}
 	}
@@ -56,7 +52,7 @@ func (p *part) verifyPeerProbes(states []state) error {
 			probes = append(probes, s.Probe)
 		}
 	}
-	if len(probes) == 1 || p.isArrowInput || p.Driven {
+	if len(probes) == 1 || p.Driven {
 		return nil
 	}
 	return p.sendStatus(status{progress: progress{Done: true}, Probes: probes, Dir: p.committer.dir})

@@ -63,7 +63,7 @@ func (s sourceRows) splitAt(n int) (head, tail sourceRows) {
 	return head, tail
 }
 
-func subtractFromEach[T int | int32](values []T, n T) []T {
+func subtractFromEach(values []int, n int) []int {
 	values = slices.Clone(values)
 	for i := range values {
 		values[i] -= n

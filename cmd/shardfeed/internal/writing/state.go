@@ -11,14 +11,8 @@ import (
 	"github.com/shardfeed/shardfeed/internal/remote/redact"
 )
 
-// Format versions of a write job. New jobs use currentVersion, and a resumed job keeps the version that it started
-// with. Versions 2 and 3 differ from version 4 only in how Python reads certain sources: see _writing/target.py.
-const (
-	legacyVersion  = 1 // the format of v0.2.0 and v0.3.0, implemented in legacy_*.go
-	currentVersion = 4
-)
-
-func (j Job) isLegacy() bool { return j.Version == legacyVersion }
+// currentVersion is the format version of a write job. For earlier versions, see migrate.go.
+const currentVersion = 4
 
 // executorKey is the key in Fingerprint.Plan that marks a job as run by a Python executor. Its value is a token that
 // identifies the job.
@@ -42,12 +36,13 @@ type state struct {
 	job.Fingerprint
 	Probe json.RawMessage `json:"probe,omitempty"`
 	progress
-	Tables int `json:"shards"`
+	Tables    int  `json:"shards"`
+	IsAdopted bool `json:"adopted,omitempty"` // see Job.IsAdopted
 }
 
 // newState returns the initial state for j, before any rows have been written.
 func (j Job) newState() state {
-	return state{Version: j.Version, Parts: j.Parts, Fingerprint: j.Fingerprint}
+	return state{Version: currentVersion, Parts: j.Parts, Fingerprint: j.Fingerprint}
 }
 
 func (p *part) saveState() error {
@@ -96,13 +91,17 @@ func (j Job) checkCompatible(s state, dir string) error {
 			"let that call finish, or continue its work by calling write() again with resume=True", dir)
 	}
 	var changes []string
-	if s.Version != j.Version {
+	if s.Version != currentVersion && !s.isEarlierVersion() {
 		changes = append(changes, "the rows were written by a different version of shardfeed")
 	}
 	if s.Parts != j.Parts {
 		changes = append(changes, fmt.Sprintf("the number of parts changed from %d to %d", s.Parts, j.Parts))
 	}
 	fingerprint := j.Fingerprint
+	if s.isEarlierVersion() && j.EarlierPlan != nil {
+		fingerprint.Plan = j.EarlierPlan
+		fingerprint = redactSecrets(fingerprint)
+	}
 	if changes != nil { // these changes already explain why the hashes differ
 		fingerprint.Checks = nil
 	}

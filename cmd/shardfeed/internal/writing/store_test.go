@@ -16,10 +16,6 @@ import (
 // Two attempts write the same part of a job at the same time. The slower attempt fails with ErrOvertaken if its rows
 // differ or the faster attempt has finished the whole job. In every case, the final output is correct.
 func TestConcurrentAttemptsAtSamePart(t *testing.T) {
-	forEachJobVersion(t, testConcurrentAttemptsAtSamePart)
-}
-
-func testConcurrentAttemptsAtSamePart(t *testing.T) {
 	other := func(first, end int) rowBatch {
 		b := makeRowBatch(first, end)
 		if b.Rows > 0 {
@@ -50,10 +46,6 @@ func testConcurrentAttemptsAtSamePart(t *testing.T) {
 }
 
 func TestUploadIsRemovedOnAbortButKeptOnCrash(t *testing.T) {
-	forEachJobVersion(t, testUploadIsRemovedOnAbortButKeptOnCrash)
-}
-
-func testUploadIsRemovedOnAbortButKeptOnCrash(t *testing.T) {
 	p, job := newS3Destination(t), Job{Parts: 1, rowsPerShard: 5}
 	giveUp := func(s status) {
 		if err := os.WriteFile(s.GiveUp, nil, 0o666); err != nil {
@@ -68,7 +60,7 @@ func testUploadIsRemovedOnAbortButKeptOnCrash(t *testing.T) {
 	renamed := func(first, end int) rowBatch {
 		b := makeRowBatch(first, end)
 		if first > 60 {
-			b.Columns[0].Name = "y"
+			b.Data[0].Name = "y"
 		}
 		return b
 	}

@@ -51,7 +51,7 @@ type openTable struct {
 	saves  saveTimer
 }
 
-func (t *openTable) path() string { return filepath.Join(t.dir, tableName) }
+func (t *openTable) path() string { return filepath.Join(t.dir, output.TableName) }
 
 // receiveBlocks reads blocks of rows from Python and writes them, until an empty block marks the end. Full shards are
 // committed in the background, so that the Python workers do not wait for the disk.
@@ -264,8 +264,6 @@ func (p *part) restore(ctx context.Context, recorded output.Part) (err error) {
 	case p.committer.isObjectStore:
 		p.total = p.committer.committed
 		return nil
-	case p.isLegacy():
-		return p.restoreLegacy(ctx, recorded)
 	}
 	for _, text := range recorded.Segments {
 		var t totals

@@ -14,10 +14,8 @@ type totals struct {
 	// rows written for that source row so far. Used does not include that source row.
 	Begun int `json:"begun,omitempty"`
 
-	// Keys holds the column types inferred from all rows up to the end of the range. The legacy format uses Columns
-	// instead.
+	// Keys holds the column types inferred from all rows up to the end of the range.
 	output.Keys
-	Columns []column `json:"columns,omitempty"`
 }
 
 // addCounts adds the row and byte counts of next, which must describe the rows immediately after t. It does not
@@ -35,10 +33,7 @@ func (t *totals) addCounts(next totals) {
 // isTableFull reports whether a table with the given row count and byte size has reached the shard size limit. The
 // result does not depend on how the input is batched, so a resumed run produces the same shards.
 func (j Job) isTableFull(rows, bytes int) bool {
-	switch {
-	case j.isSingleTable:
-		return false
-	case j.rowsPerShard > 0:
+	if j.rowsPerShard > 0 {
 		return rows >= j.rowsPerShard
 	}
 	return bytes >= shardBytes

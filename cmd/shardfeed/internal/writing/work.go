@@ -3,20 +3,9 @@ package writing
 import (
 	"encoding/json"
 	"fmt"
-	"os"
-	"path/filepath"
 
 	"github.com/shardfeed/shardfeed/internal/encoding/stablejson"
 	"github.com/shardfeed/shardfeed/internal/storage/output"
-)
-
-// Names of the entries in a table's working directory, which package output calls a segment.
-const (
-	tableName = output.TableName
-
-	// These entries are used only by the legacy format.
-	logName = "log" // the recovery log, kept until the table is committed
-	oldName = "old" // the previous table, while it is being rewritten with a wider schema
 )
 
 // receiptName is the name of the file that marks an output as finished. It contains the final state of every part.
@@ -31,7 +20,10 @@ func (j Job) outputJob(out string, c pythonConn) output.Job {
 		return o
 	}
 	dir := o.Target().Name()
-	o.Plan, _ = stablejson.Marshal(j.newState()) // marshaling numbers and strings cannot fail
+	settings := j.newState()
+	settings.IsAdopted = j.IsAdopted
+	o.IsObsolete, o.KeepsEmptyPart = isObsolete, j.IsAdopted
+	o.Plan, _ = stablejson.Marshal(settings) // marshaling numbers and strings cannot fail
 	o.Agree = func(plan json.RawMessage) error {
 		var stored state
 		if err := unmarshalSaved(dir, plan, &stored); err != nil {
@@ -88,7 +80,7 @@ func (w *tableCommitter) commit(dir string, t totals, probe json.RawMessage) err
 	}
 	if w.isObjectStore {
 		w.committed.addCounts(t)
-		w.committed.Keys, w.committed.Columns = t.Keys, t.Columns
+		w.committed.Keys = t.Keys
 		t = w.committed
 	}
 	text, err := stablejson.Marshal(progressRecord{t, probe})
@@ -99,5 +91,5 @@ func (w *tableCommitter) commit(dir string, t totals, probe json.RawMessage) err
 		return err
 	}
 	w.numTables++
-	return os.RemoveAll(filepath.Join(dir, logName))
+	return nil
 }

@@ -50,7 +50,6 @@ from ..._workers.read_ahead.scheduler import Scheduler
 from ..._workers.tasks.context import CURRENT_OFFSET, CURRENT_ROW, MUST_EXIT, WorkerContext, clear_row, encode_row
 from ..._workers.tasks.row_names import describe_task
 from ..state_checks.stateful import Finding, StateDetector
-from ..values import passing
 from ..values.copies import CopyTracker
 from ..values.image_decoder import ImageDecoder
 from . import calling
@@ -102,12 +101,10 @@ class BatchBuilder:
 
         # Calling the transform. For write(), tracking finds the values that the transform leaves unchanged.
         transform = source.transform
-        tracking: CopyTracker | None = None
+        tracking: CopyTracker | None = getattr(source.collator, "tracking", None) if spec.for_write else None
         self._is_batched = isinstance(transform, WriteTransforms) and transform.batched
-        if spec.for_write:
-            tracking = getattr(source.collator, "tracking", None)
-            column_types = getattr(source.collator, "_known", passing.NO_TYPES)
-            self._call = calling.wrap_write_transform(transform, self._is_batched, tracking, column_types)
+        if tracking is not None:
+            self._call = calling.wrap_write_transform(transform, self._is_batched, tracking)
         else:
             self._call = partial(calling.transform_row, transform)
         has_row_transform = transform is not None and not self._is_batched

@@ -2,8 +2,8 @@
 
 A stored type, such as uint16, is lost when a value is converted to Python. There are two ways to preserve it:
 
-  - Restore the types after the call (values/passing.py). In write(), `column_types` lists the source's column types.
-  - Mark the unchanged values, so that Go copies them from the source. Only write() does this, if it has a CopyTracker.
+  - A Loader restores the types after the call (values/passing.py).
+  - write() marks the unchanged values, so that Go copies them from the source (values/copies.py).
 """
 
 from __future__ import annotations
@@ -12,48 +12,33 @@ from collections.abc import Callable, Mapping
 from functools import partial
 
 from ..._base.hints import Sample, Transform
-from ..._workers.outputs.copying import copy_row
 from ..._workers.outputs.results import add_column_hint
 from ..values import passing
 from ..values.copies import CopyTracker
 
 
-def wrap_write_transform(
-    transform: Transform, is_batched: bool, tracking: CopyTracker | None, column_types: passing.Known
-) -> Callable[[Sample], Sample]:
+def wrap_write_transform(transform: Transform, is_batched: bool, tracking: CopyTracker) -> Callable[[Sample], Sample]:
     """Wrap write()'s transform, so that the values that it leaves unchanged keep their on-disk dtypes.
 
     The wrapper takes a row, or a list of rows if `is_batched`. It uses `tracking` to mark unchanged values for copying
-    from the source. If `tracking` is None, it restores their dtypes from `column_types` instead.
+    from the source.
     """
     if is_batched:
-        if tracking is None:
-            return partial(_call_batched_and_copy, transform, column_types)
         return partial(tracking.call_batched, transform)
-    call = partial(transform_row, transform, allow_none=True, column_types=column_types)
-    if tracking is None:
-        return call
+    call = partial(transform_row, transform, allow_none=True)
     # A dict of functions changes only the columns in its keys. None means that any column may change.
     transformed_columns = None if callable(transform) else transform
     return partial(tracking.call, call, transformed_columns)
 
 
-def _call_batched_and_copy(transform: Transform, column_types: passing.Known, rows: list[Sample]) -> Sample:
-    """Call a batched transform, and copy its result, since the transform may reuse those objects in its next call."""
-    return copy_row(passing.call_batched(transform, rows, column_types))
-
-
-def transform_row(
-    transform: Transform, row: Sample, allow_none: bool = False, column_types: passing.Known = passing.NO_TYPES
-) -> Sample:
+def transform_row(transform: Transform, row: Sample, allow_none: bool = False) -> Sample:
     """Apply `transform`, which is a function or a dict of per-column functions, to `row` and return the result.
 
-    Raise TypeError if the function returns None, unless `allow_none` is true. Values that are returned unchanged keep
-    the dtypes in `column_types`.
+    Raise TypeError if the function returns None, unless `allow_none` is true.
     """
     if callable(transform):
         try:
-            row = passing.call(transform, row, column_types)
+            row = passing.call(transform, row)
         except Exception as error:
             add_column_hint(error, row)  # adds a hint if the transform expected an image instead of a row
             raise
@@ -65,4 +50,4 @@ def transform_row(
             f"A dict of per-column transforms requires samples that are dicts, but got {type(row).__name__}. "
             "Pass a single function that transforms the whole sample instead."
         )
-    return passing.call_by_column(transform, row, column_types)
+    return passing.call_by_column(transform, row)

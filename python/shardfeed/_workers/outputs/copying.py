@@ -2,7 +2,7 @@
 
 Rows from shardfeed's files contain some special values:
 
-  - Code, StoredInt, StoredFloat and StoredList are numbers and lists that remember their type in the file.
+  - Code and StoredList are numbers and lists that remember their type in the file.
   - An image may have an "original", which represents its encoded bytes and can create the image again.
   - A lazy image is decoded only when its pixels are used.
 """
@@ -19,10 +19,10 @@ from typing import Any
 import numpy
 
 from ..._base.hints import Sample
-from ..._batches.stored import Code, StoredFloat, StoredInt, StoredList
+from ..._batches.stored import Code, StoredList
 from ..._feed import lazy_images, originals
 
-_IMMUTABLE = frozenset({int, float, bool, str, bytes, type(None), Code, StoredInt, StoredFloat})
+_IMMUTABLE = frozenset({int, float, bool, str, bytes, type(None), Code})
 
 
 def copy_row(value: Sample) -> Sample:

@@ -126,7 +126,7 @@ func (e *encoder) writeImage(file []byte, column string, rgb bool) error {
 	keepsMode := d.Mode == "" || d.Mode == images.RGB && isJPEG(file)
 	isUnchanged := keepsMode && d.Height == 0 && d.Flip == nil && len(d.Augment) == 0
 	if isUnchanged {
-		if (e.Keep == KeepAll || e.Keep == KeepSource) && e.tryWriteOriginal(file, column, rgb) {
+		if e.Keep == KeepSource && e.tryWriteOriginal(file, column, rgb) {
 			return nil
 		}
 		if e.Keep == KeepFiles && !mayHaveOtherMode(file) {
@@ -205,30 +205,19 @@ func (e *encoder) writeRejectedImage(file []byte, column, mode string, decodeErr
 // tryWriteOriginal encodes an image as its original file, which Python decodes only if the image is used. It writes
 // nothing and returns false if Pillow would not decode the file the same way as Go.
 func (e *encoder) tryWriteOriginal(file []byte, column string, rgb bool) bool {
-	var size image.Point // stays zero if writeImage would have left decoding to Pillow
 	if rgb {
-		var err error
-		if size, err = e.decoder.Size(file); err != nil || isPNG(file) && !has8Bits(file) { // Pillow would clip it
+		if _, err := e.decoder.Size(file); err != nil || isPNG(file) && !has8Bits(file) { // Pillow would clip it
 			return false
 		}
-		if size.X*size.Y > maxPixels && has8Bits(file) {
-			size = image.Point{}
-		}
 	}
-	switch {
-	case e.Keep == KeepAll:
-		copy(e.beginAttachment("released", len(file)), file)
-	case e.held != nil:
+	if e.held != nil {
 		e.beginObject("held")
 		e.writeIntTuple(e.held.add(file))
-	default:
+	} else {
 		copy(e.beginAttachment("original", len(file)), file)
 	}
 	e.writeString(e.describeLocation(column))
 	e.writeBool(rgb)
-	if e.Keep == KeepAll {
-		e.writeIntTuple(size.X, size.Y)
-	}
 	e.writeBool(e.cfg.SkipBad > 0) // Python must then detect corrupt files, so that they are skipped
 	e.endObject()
 	return true

@@ -80,7 +80,7 @@ func (e *encoder) hasColumn(i int) bool { return !value.IsAbsent(e.columns[i].Ro
 // value is not a numeric list, if e.Keep does not require preserving the type, or if Python's built-in types already
 // imply it.
 func (e *encoder) listElementType(k rowKey) batch.Type {
-	if e.Keep == "" || e.Keep == KeepSource || e.Keep == KeepFiles {
+	if e.Keep != KeepFloats {
 		return 0
 	}
 	i := k.columns[0]
@@ -88,7 +88,7 @@ func (e *encoder) listElementType(k rowKey) batch.Type {
 		return 0
 	}
 	tag, body, _, _ := value.Next(e.columns[i].Row(e.rowIndex).Data) // a malformed value has no tag
-	if e.Keep == KeepFloats && (tag != value.Fixed || e.Columns()[i].Kind != "value") {
+	if tag != value.Fixed || e.Columns()[i].Kind != "value" {
 		return 0
 	}
 	for tag == value.Fixed || tag == value.List {
@@ -97,13 +97,8 @@ func (e *encoder) listElementType(k rowKey) batch.Type {
 	if tag != value.Numbers || len(body) == 0 {
 		return 0
 	}
-	switch t := batch.Type(body[0]); t {
-	case batch.Float16, batch.Float32:
+	if t := batch.Type(body[0]); t == batch.Float16 || t == batch.Float32 {
 		return t
-	case batch.Int8, batch.Int16, batch.Int32, batch.Uint8, batch.Uint16, batch.Uint32, batch.Uint64:
-		if e.Keep == KeepAll {
-			return t
-		}
 	}
 	return 0
 }

@@ -41,7 +41,6 @@
 //	rejected   Go failed to decode it, so Pillow tries; for JPEG and PNG, only if LOAD_TRUNCATED_IMAGES is set
 //	original   the stored file, which shardfeed.write can copy without decoding it
 //	held       like original, but the file stays in Go until Python requests it (held.go)
-//	released   like original, plus the dimensions of a small RGB image; for KeepAll
 //	remembered the stored file together with the object of the decoded image; for KeepFiles
 //	undecoded  a file for a native transform, which Python passes to feed.ServeImages (undecoded.go)
 //	photo      a JPEG file that Go has validated, and decodes later on request (photos.go)
@@ -76,10 +75,8 @@ type Keep string
 const (
 	// KeepFloats preserves the element type of fixed-size float16 and float32 lists, which Python floats would lose.
 	KeepFloats Keep = "floats"
-	// KeepAll preserves the element type of all numeric lists, and the original file of each image that the options
-	// leave unchanged. It is used to resume writes started by old releases.
-	KeepAll Keep = "all"
-	// KeepSource preserves image files like KeepAll. The rows themselves stay in the reader process: see [Held].
+	// KeepSource preserves the original file of each image that the options leave unchanged. The rows themselves stay
+	// in the reader process: see [Held].
 	KeepSource Keep = "source"
 	// KeepFiles sends the original file along with each decoded image, in case the program writes the row.
 	KeepFiles Keep = "files"
