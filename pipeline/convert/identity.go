@@ -4,10 +4,8 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
-	"os"
 	"strconv"
 
-	"github.com/shardfeed/shardfeed/internal/base/fault"
 	"github.com/shardfeed/shardfeed/internal/engine/filesum"
 	"github.com/shardfeed/shardfeed/internal/files/job"
 	"github.com/shardfeed/shardfeed/internal/files/slashpath"
@@ -31,8 +29,8 @@ type identity struct {
 	Listing string `json:"listing"`
 	// Typed reports whether the shards preserve the Arrow types of the source. The first part decides that for all.
 	Typed bool `json:"typed,omitempty"`
-	// HiddenKeys reports whether the shards also store the keys of a JSON source that batches do not show as
-	// columns. It is true unless v0.4.0 wrote the first part.
+	// HiddenKeys is always true. If it is missing although Typed is set, the shards follow type rules that no longer
+	// exist, so the conversion cannot continue.
 	HiddenKeys bool `json:"hidden_keys,omitempty"`
 }
 
@@ -66,7 +64,6 @@ func (c *conversion) computeIdentity(ctx context.Context, opts Options) (id iden
 	if isLaterPart := first != (identity{}); isLaterPart {
 		// Write the same format as the first part.
 		id.Typed = id.Typed && first.Typed
-		id.HiddenKeys = first.HiddenKeys
 		if first.Listing != id.Listing {
 			// The files differ, so do not hash them. checkMatches will report the empty id.Files as a mismatch.
 			return id, nil
@@ -96,17 +93,14 @@ func (c *conversion) loadIdentity(ctx context.Context) (stored identity, checksu
 	}
 	dir := target.Name()
 	if !upload.IsURL(dir) {
-		// dir is the working directory of the unfinished job. Earlier versions stored their plan there as receiptName.
-		if _, err := os.Stat(slashpath.Join(dir, receiptName)); fault.IsStorageFailure(err) {
-			return stored, "", err
-		} else if err == nil {
-			return stored, "", fmt.Errorf("directory %s contains an unfinished conversion from an earlier version of "+
-				"shardfeed; finish the conversion with that version, or remove the directory and run all parts again", dir)
-		}
 		checksumDir = slashpath.Join(dir, ".sums")
 	}
 	if status.Plan != nil { // a part has started
 		stored, err = parseIdentity(status.Plan, dir)
+	}
+	if err == nil && stored.Typed && !stored.HiddenKeys {
+		err = fmt.Errorf("%s contains an unfinished conversion from an earlier version of shardfeed; "+
+			"finish the conversion with that version, or remove that path and run all parts again", dir)
 	}
 	return stored, checksumDir, err
 }

@@ -97,7 +97,7 @@ func TestSourceChangeBetweenPartsIsDetected(t *testing.T) {
 }
 
 // TestPartsMustUseSameOptions checks that the second part of a conversion fails if its options differ from those of
-// the first part, or if an earlier version of shardfeed wrote the plan.
+// the first part.
 func TestPartsMustUseSameOptions(t *testing.T) {
 	source, out := t.TempDir(), filepath.Join(t.TempDir(), "out")
 	writeSourceFile(t, source, -999)
@@ -110,11 +110,6 @@ func TestPartsMustUseSameOptions(t *testing.T) {
 	checkErrorContains(t, convertPart(t, source, out, shards.Options{Nulls: true}, last), "to Nulls=true;")
 	checkErrorContains(t, convertPart(t, source, out, fill(-1), Options{Part: 1, Parts: 2, Shuffle: true}), "Shuffle=true")
 	checkErrorContains(t, convertPart(t, source, out, fill(-1), Options{Part: 1, Parts: 3}), "number of parts")
-
-	if err := os.WriteFile(filepath.Join(filepath.Dir(out), ".out.parts", receiptName), []byte(strings.Repeat("0f", 32)+"\n"), 0o666); err != nil {
-		t.Fatal(err)
-	}
-	checkErrorContains(t, convertPart(t, source, out, fill(-1), last), "an earlier version of shardfeed")
 }
 
 // TestConcurrentPartsMustUseSameOptions starts the four parts of a conversion concurrently. With identical options,

@@ -238,7 +238,6 @@ func (r Rows) Types(first, end int) ([]coltype.Type, error) {
 		if types[i], err = r.Columns[i].inferType(first, end); err != nil {
 			return nil, err
 		}
-		types[i].Facts |= coltype.Revised
 	}
 	return types, nil
 }

@@ -64,25 +64,25 @@ const (
 	vector = `{"$$tensor":["int8",{"$$bytes":["AQI="]},2]}`
 )
 
-// examples lists column values, their expected storage type, and the type that v0.4.0 chose, if it was different.
-var examples = []struct{ values, want, before string }{
-	{`1 null 2`, "int64", ""},
-	{`1 2.5`, "float64", ""},
-	{`1 18446744073709551615`, "uint64", ""},
-	{`-1 18446744073709551615`, "tagged", ""},
-	{`true false`, "uint8", ""},
-	{`[1,2] [3,4]`, "[2]int64", ""},
-	{`[1,2] [] [3]`, "[]int64", ""},
-	{`[1] ["a"]`, "[]tagged", ""},
-	{`{"$$decimal":["1.5"]} {"$$decimal":["1.25"]}`, "decimal(2) exact", ""},
-	{`{"a":1} {"a":2.5,"b":"x"}`, "{a float64, b string?} exact", ""},
-	{`[{"a":1}] [{"a":null}]`, "[]{a int64}", ""},
-	{`[{"a":1}] [{"b":2}] [{"a":null}]`, "[]tagged", "[]{a int64, b int64?} exact"},
-	{`[{"f":{"a":1}}] [{"f":{"b":2}}]`, "[]{f tagged}", "[]{f {a int64?, b int64?}}"},
-	{`[{"a":1,"b":2}] [{"b":2,"a":1}]`, "[]tagged", "[]{a int64, b int64} exact"},
-	{`[{"a":1}] [{"b":{"$$bytes":["AQI="]}}]`, "[]{a int64?, b binary?}", ""},
-	{wide + " " + wide, "[1][2]int8", ""},
-	{wide + " " + tall, "[][]int8", "[][]int8 exact"},
+// examples lists column values and their expected storage type.
+var examples = []struct{ values, want string }{
+	{`1 null 2`, "int64"},
+	{`1 2.5`, "float64"},
+	{`1 18446744073709551615`, "uint64"},
+	{`-1 18446744073709551615`, "tagged"},
+	{`true false`, "uint8"},
+	{`[1,2] [3,4]`, "[2]int64"},
+	{`[1,2] [] [3]`, "[]int64"},
+	{`[1] ["a"]`, "[]tagged"},
+	{`{"$$decimal":["1.5"]} {"$$decimal":["1.25"]}`, "decimal(2) exact"},
+	{`{"a":1} {"a":2.5,"b":"x"}`, "{a float64, b string?} exact"},
+	{`[{"a":1}] [{"a":null}]`, "[]{a int64}"},
+	{`[{"a":1}] [{"b":2}] [{"a":null}]`, "[]tagged"},
+	{`[{"f":{"a":1}}] [{"f":{"b":2}}]`, "[]{f tagged}"},
+	{`[{"a":1,"b":2}] [{"b":2,"a":1}]`, "[]tagged"},
+	{`[{"a":1}] [{"b":{"$$bytes":["AQI="]}}]`, "[]{a int64?, b binary?}"},
+	{wide + " " + wide, "[1][2]int8"},
+	{wide + " " + tall, "[][]int8"},
 }
 
 func TestInferredTypeIgnoresRowOrderAndBlockSplit(t *testing.T) {
@@ -92,7 +92,7 @@ func TestInferredTypeIgnoresRowOrderAndBlockSplit(t *testing.T) {
 		for range 20 {
 			random.Shuffle(len(values), func(i, j int) { values[i], values[j] = values[j], values[i] })
 			cut := random.IntN(len(values) + 1)
-			keys, err := coltype.WidenKeys(inferColumnType(coltype.Revised, values[:cut]...), inferColumnType(coltype.Revised, values[cut:]...))
+			keys, err := coltype.WidenKeys(inferColumnType(0, values[:cut]...), inferColumnType(0, values[cut:]...))
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -104,28 +104,9 @@ func TestInferredTypeIgnoresRowOrderAndBlockSplit(t *testing.T) {
 	}
 }
 
-func TestResumedWriteKeepsLegacyColumnTypes(t *testing.T) {
-	for _, e := range examples {
-		if e.before == "" {
-			continue
-		}
-		values := strings.Fields(e.values)
-		old, revised := inferColumnType(0, values...), inferColumnType(coltype.Revised, values...)
-		for _, parts := range [][2][]coltype.Type{{old, revised}, {revised, old}} {
-			keys, err := coltype.WidenKeys(parts[0], parts[1])
-			if err != nil {
-				t.Fatal(err)
-			}
-			if got := formatStorageType(keys); got != e.before {
-				t.Errorf("%v are stored as %s, want %s", values, got, e.before)
-			}
-		}
-	}
-}
-
 func TestColumnTypesSurviveJSONRoundTrip(t *testing.T) {
 	for _, e := range examples {
-		keys := inferColumnType(coltype.Revised, strings.Fields(e.values)...)
+		keys := inferColumnType(0, strings.Fields(e.values)...)
 		record, err := json.Marshal(keys)
 		if err != nil {
 			t.Fatal(err)

@@ -54,8 +54,7 @@ func (f Field) Flat() batch.Field {
 // would see every key in every object. So they are stored as JSON, if batches represent them as JSON anyway.
 //
 // An unfinished write records its Types, not its Fields, so the Field for a recorded Type must never change between
-// releases. The rules for objects with varying keys and for tensors with varying shapes therefore apply only to keys
-// marked Revised.
+// releases.
 func Fields(keys []Type, tensors bool) []Field {
 	fields := make([]Field, len(keys))
 	uses := map[string]int{} // the number of batch columns with each name
@@ -122,7 +121,7 @@ func (f *Field) forEachColumn(name string, visit func(name string)) {
 }
 
 func keyField(key *Type, tensors bool) Field {
-	r := fieldBuilder{listsAsTensors: tensors, isRevised: key.Has(Revised)}
+	r := fieldBuilder{listsAsTensors: tensors}
 	isPlain := key.isNumeric() && key.isRectangular() && !key.Has(FromJSON|AsJSON) && key.Extension == ""
 	f := r.build(key, typeContext{isKey: true, isPlain: isPlain, origin: key.Facts})
 	f.Exact = r.isInexact || r.isRounded && (!isPlain || key.Has(Mixed))
@@ -134,7 +133,7 @@ func keyField(key *Type, tensors bool) Field {
 	}
 	isFlattenedJSON := key.Has(FromJSON) && !key.Has(AsJSON)
 	isEmptyStruct := key.Kind == Struct && len(key.Of) == 0
-	if r.isRevised && isFlattenedJSON && isEmptyStruct {
+	if isFlattenedJSON && isEmptyStruct {
 		f.Meaning.Hidden = true // as in a JSON file, objects that are all empty produce no column
 		isPlain = false
 	}
@@ -177,7 +176,6 @@ func (t *Type) fitsJSON() bool {
 // fieldBuilder chooses how one top-level column is stored, given its inferred Type.
 type fieldBuilder struct {
 	listsAsTensors bool // store equal-length numeric lists as fixed-size lists
-	isRevised      bool // apply the storage rules introduced after v0.4.0
 	isInexact      bool // set if the chosen type cannot reproduce every value
 	isRounded      bool // set if integers are stored as floats
 }
@@ -209,12 +207,11 @@ func (r *fieldBuilder) build(t *Type, position typeContext) Field {
 	lacksArrowType := t.Kind == Tagged || t.Kind == Integer || t.overflows() || isEmptyStruct
 	isJSONScalar := t.Has(AsJSON) && !isContainer && t.Kind != JSON
 	isJSONInBatches := position.inJSON || t.Has(AsJSON) && !position.inList
-	mayStoreAsJSON := r.isRevised && isJSONInBatches
 	switch {
 	case t.Has(Hidden) && !t.Has(Seen):
 		f.Base = Base{Name: t.Name}
 		f.Meaning.Hidden = true
-	case lacksArrowType, isJSONScalar, mayStoreAsJSON && t.hasVaryingKeys() && t.fitsJSON():
+	case lacksArrowType, isJSONScalar, isJSONInBatches && t.hasVaryingKeys() && t.fitsJSON():
 		return taggedField(t.Name)
 	case t.Kind == Null:
 		setAllNullType(&f, position)
@@ -291,13 +288,13 @@ func (r *fieldBuilder) buildDecimal(f *Field, t *Type) {
 func (r *fieldBuilder) buildList(f *Field, t *Type, position typeContext) {
 	isArray := t.isNumeric() && t.isRectangular()
 	isColumn := isArray && !(position.origin&FromJSON != 0 && t.elementType().Kind == Bool) // matches how JSON files are read
-	hasManyShapes := r.isRevised && t.Has(Tensor) && !t.isRectangular()
+	hasManyShapes := t.Has(Tensor) && !t.isRectangular()
 	isOutermost := !position.inJSON && !position.inList
 	isSchemaless := position.origin&(FromPython|FromJSON) != 0
 	needsJSON := t.Has(AsJSON) || hasManyShapes || isSchemaless && !isColumn
 	if isOutermost && needsJSON {
 		f.Meaning.AsJSON = true
-		f.Meaning.AsArrays = r.isRevised && !t.isRectangular() && (t.Has(Tensor) || t.Of[0].Has(Tensor))
+		f.Meaning.AsArrays = !t.isRectangular() && (t.Has(Tensor) || t.Of[0].Has(Tensor))
 		position.inJSON = true
 	}
 	isOuter := isArray && !position.inList && !position.inJSON && position.extension == ""
@@ -313,8 +310,7 @@ func (r *fieldBuilder) buildList(f *Field, t *Type, position typeContext) {
 	if position.isPlain {
 		f.Meaning.List = position.isKey && f.Size > 0 && !t.Has(Tensor)
 	} else if t.Has(Tensor) {
-		// The arrays may differ in shape.
-		areArrays := isArray || r.isRevised && t.isNumeric()
+		areArrays := t.isNumeric()                                                                       // they may differ in shape
 		f.Meaning.Tensor = !t.Has(Varying) && (areArrays && !t.Has(Fixed) || t.elementType().Has(Nulls)) // rows with nulls are lists
 		r.isInexact = r.isInexact || !f.Meaning.Tensor
 		position.inTensor = true

@@ -8,8 +8,7 @@ import (
 )
 
 // WidenKeys merges more, the key types of additional rows, into keys, and returns the result. A key is null in rows
-// that lack it. New keys are appended. A key stays Revised only if it is Revised on both sides, so that an unfinished
-// write resumes with its recorded types.
+// that lack it. New keys are appended.
 func WidenKeys(keys, more []Type) ([]Type, error) {
 	keys = slices.Clone(keys)
 	for hint, key := range more {
@@ -18,17 +17,9 @@ func WidenKeys(keys, more []Type) ([]Type, error) {
 			keys = append(keys, key)
 			continue
 		}
-		recorded := old.Facts
-		if old.Has(Revised) {
-			recorded = key.Facts
-		}
 		var err error
 		if *old, err = Widen(*old, key); err != nil {
 			return nil, err
-		}
-		old.Facts = old.Facts&^Revised | recorded&Revised
-		if !old.Has(Revised) { // v0.4.0 often lost the Index flag
-			old.Facts = old.Facts&^Index | recorded&Index
 		}
 	}
 	return keys, nil

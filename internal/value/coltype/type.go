@@ -84,7 +84,7 @@ const (
 	Index                            // the index of a pandas DataFrame
 	Guessed                          // a value whose declared type was inferred from batch columns
 	AsCount                          // a duration that the source's batches store as a JSON number
-	Revised                          // a key of a write that was started after v0.4.0: see [Fields]
+	_                                // unused, but set in the records of unfinished writes
 )
 
 // Varies is the Size of lists or bytes that differ in length.
