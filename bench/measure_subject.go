@@ -5,12 +5,13 @@ import (
 	"iter"
 
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/handle"
 	"github.com/shardfeed/shardfeed/loader"
 	"github.com/shardfeed/shardfeed/pipeline"
 )
 
 // A subject is the pipeline or plain loader being measured, opened with one setting. Its batches have the type T.
-// The exported methods are those of pipeline.Pipeline.
+// The exported methods are those of engine.Pipeline.
 type subject[T any] interface {
 	Epoch(ctx context.Context, epoch, skip int) iter.Seq2[T, error]
 	Epochs(ctx context.Context, first, skip, end int) iter.Seq2[T, error]
@@ -30,6 +31,12 @@ type subject[T any] interface {
 
 // A pipelineSubject is the subject of Measure.
 type pipelineSubject struct{ *pipeline.Pipeline }
+
+func (p pipelineSubject) HasStreams() bool { return handle.MustEngine[handle.Engine](p).HasStreams() }
+
+func (p pipelineSubject) LoaderConfig() loader.Config {
+	return handle.MustEngine[handle.Engine](p).LoaderConfig()
+}
 
 func (p pipelineSubject) stepsUpTo(limit int) int { return min(p.Steps(), limit) }
 

@@ -41,9 +41,6 @@
 // [New] makes a Pipeline from custom data instead of files. A program that reads only custom data can get a far
 // smaller binary by using the packages sampler, batch and loader directly: see the examples of package loader.
 //
-// The names that are marked as deprecated exist to support Python's Loader and trainer/loop. They will keep
-// working. They are marked only so that pkg.go.dev hides them.
-//
 // # How a run resumes
 //
 // A cursor does not list samples. It stores the epoch, the number of finished steps, the global batch,

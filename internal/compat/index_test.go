@@ -8,6 +8,8 @@ import (
 	"testing"
 
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/handle"
+	"github.com/shardfeed/shardfeed/internal/storage"
 	"github.com/shardfeed/shardfeed/internal/testsupport/testserver"
 	"github.com/shardfeed/shardfeed/shards"
 )
@@ -113,7 +115,7 @@ func describeTable(t *testing.T, path string) []string {
 }
 
 func describeStoredLengths(t *testing.T, table *shards.Table, column string) (lines []string) {
-	counts, err := table.StoredLengths(t.Context(), column)
+	counts, err := handle.MustTable[*storage.Table](table).StoredLengths(t.Context(), column)
 	check(t, err)
 	if counts == nil {
 		return nil

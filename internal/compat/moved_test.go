@@ -10,9 +10,9 @@ import (
 	"testing"
 
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/engine"
 	"github.com/shardfeed/shardfeed/internal/rows/fingerprint"
-	"github.com/shardfeed/shardfeed/pipeline"
-	"github.com/shardfeed/shardfeed/shards"
+	"github.com/shardfeed/shardfeed/internal/storage"
 )
 
 // Release 71d2427d ordered the columns differently if the first row of a JSON file contained nulls. Streaming such a
@@ -35,28 +35,28 @@ func TestCursorsAreUnaffectedByNewColumnOrder(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	passOn := func(_ context.Context, rows pipeline.Rows) (columns []batch.Column, _ error) {
+	passOn := func(_ context.Context, rows engine.Rows) (columns []batch.Column, _ error) {
 		for _, f := range rows.Layout.Fields() {
 			columns = append(columns, rows.Column(f.Name))
 		}
 		return columns, nil
 	}
-	with := func(opts shards.Options) pipeline.Dataset {
-		return pipeline.Stream("numbers.jsonl", pipeline.Streaming{Options: opts})
+	with := func(opts storage.Options) engine.Dataset {
+		return engine.Stream("numbers.jsonl", engine.Streaming{Options: opts})
 	}
 	others := map[string][]string{"x": nil}
 	var got strings.Builder
-	for _, data := range []pipeline.Dataset{
-		with(shards.Options{}),
-		with(shards.Options{Columns: []string{"y", "m", "a"}}),
-		with(shards.Options{Columns: []string{"m.p", "m.q"}}),
-		with(shards.Options{Columns: []string{"x", "v"}, Matrices: others}),
-		with(shards.Options{Columns: []string{"v"}, Matrices: others, Whole: true}),
-		with(shards.Options{Matrices: map[string][]string{"x": {"a", "y"}}}),
-		pipeline.Stream("numbers.jsonl", pipeline.Streaming{Transform: passOn}),
-		pipeline.Stream("lists.jsonl", pipeline.Streaming{}).Pack(pipeline.Packing{Length: 4}),
+	for _, data := range []engine.Dataset{
+		with(storage.Options{}),
+		with(storage.Options{Columns: []string{"y", "m", "a"}}),
+		with(storage.Options{Columns: []string{"m.p", "m.q"}}),
+		with(storage.Options{Columns: []string{"x", "v"}, Matrices: others}),
+		with(storage.Options{Columns: []string{"v"}, Matrices: others, Whole: true}),
+		with(storage.Options{Matrices: map[string][]string{"x": {"a", "y"}}}),
+		engine.Stream("numbers.jsonl", engine.Streaming{Transform: passOn}),
+		engine.Stream("lists.jsonl", engine.Streaming{}).Pack(engine.Packing{Length: 4}),
 	} {
-		p, err := data.Open(t.Context(), pipeline.Config{BatchSize: 2, Options: shards.Options{Fill: map[string]float64{"*": 0}, Warn: func(string) {}}})
+		p, err := data.Open(t.Context(), engine.Config{BatchSize: 2, Options: storage.Options{Fill: map[string]float64{"*": 0}, Warn: func(string) {}}})
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -11,9 +11,7 @@ import (
 // This file explains why the training loop waits for data. Package pace diagnoses the cause from the loader's recent
 // measurements (Stats.Pace). The advice here depends on that cause, and on the loading stage that takes longest.
 
-// Bottleneck returns the stage that the training loop waits for, and advice that explains the cause and how to
-// fix it. The stage is "download", "decode", "gather" or "user code". It is "none" if the loop has recently
-// waited less than 5% of the time. A wait that is still in progress is included.
+// Bottleneck implements pipeline.Stats.Bottleneck.
 func (s Stats) Bottleneck() (stage, advice string) {
 	s.Pace = s.stallMetrics() // s is a copy
 	cause, diagnosis := pace.Diagnose(s.Pace)
@@ -38,7 +36,7 @@ func (s Stats) stallMetrics() loader.Pace {
 		result.Wait = totals.WaitShare()
 		result.Shortfall = result.Wait // attribute the whole wait to low throughput, not to occasional slow samples
 	}
-	if s.streams { // streams work in their own goroutines, so the workers' fetch time is meaningless
+	if s.Setup.streams { // streams work in their own goroutines, so the workers' fetch time is meaningless
 		result.Fetch = 0
 	}
 	return result
@@ -63,7 +61,7 @@ func (s Stats) tuningAdvice(cause pace.Cause, slowestStage string) string {
 	switch {
 	case cause == pace.Gaps: // the training loop waits between epochs
 		return "iterate with Epochs, which prefetches across epoch boundaries"
-	case slowestStage == "download" && !s.streams:
+	case slowestStage == "download" && !s.Setup.streams:
 		return `increase SHARDFEED_CACHE_SIZE until the dataset fits in the cache, ` +
 			`and make sure that Config.Order is "streaming:auto"`
 	case cause == pace.SlowSamples:
@@ -100,11 +98,11 @@ func (s Stats) blockedWorkersAdvice(slowestStage string) string {
 	lacksRoom := s.Pace.Room < neededWorkers // Room is the largest allowed prefetch depth, and each worker needs a batch
 	limit, isAuto := pace.WorkerLimit(s.Pace), pace.HasAutoWorkers(s.Pace)
 	switch {
-	case slowestStage == "gather" && manyRowsInFlight && !s.streams:
+	case slowestStage == "gather" && manyRowsInFlight && !s.Setup.streams:
 		return "rows are already read in parallel, so copy the data to a faster disk or file system"
 	case limit > 0:
 		return s.limitedWorkersAdvice(limit)
-	case s.streams:
+	case s.Setup.streams:
 		return "increase Config.Workers and Streaming.Lanes"
 	case isAuto && lacksRoom && s.Pace.Workers >= s.Pace.Room:
 		return fmt.Sprintf("workers are added automatically, but each needs a prefetched batch, "+
@@ -147,7 +145,7 @@ func (s Stats) cpuBoundAdvice(slowestStage string) string {
 
 // moreCoresAdvice suggests how to give CPU-bound workers more processing power.
 func (s Stats) moreCoresAdvice() string {
-	limit, usableCores := pace.WorkerLimit(s.Pace), cores.RankShare(s.localRanks)
+	limit, usableCores := pace.WorkerLimit(s.Pace), cores.RankShare(s.Setup.localRanks)
 	neededCores := pace.CoresNeeded(s.Pace)
 	if limit > 0 {
 		usableCores, neededCores = min(usableCores, limit), min(neededCores, limit)

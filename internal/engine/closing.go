@@ -6,8 +6,7 @@ import (
 	"sync"
 )
 
-// ErrClosed is returned by iterations and reads after [Pipeline.Close]. It may be wrapped, so test for it with
-// errors.Is.
+// ErrClosed is returned by reads and iterations after Close.
 var ErrClosed = errors.New("pipeline: the pipeline is closed")
 
 // activeReads tracks the running iterations and reads, so that Close can cancel them synchronously.

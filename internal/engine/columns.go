@@ -49,8 +49,6 @@ func (p *Pipeline) initColumns(ctx context.Context) error {
 // Describe finds the columns of a pipeline with a Streaming.Foreign transform, which it calls for a few
 // rows. Call it before Read and Columns. After it has succeeded, and for other pipelines, it does
 // nothing.
-//
-// Deprecated: This is shardfeed's own plumbing. It keeps working, but programs don't need it.
 func (p *Pipeline) Describe(ctx context.Context) error {
 	p.describeMu.Lock()
 	defer p.describeMu.Unlock()

@@ -12,17 +12,7 @@ import (
 	"github.com/shardfeed/shardfeed/internal/storage"
 )
 
-// Dataset describes a set of samples. Create one with [Files], [Own] or [Stream], and derive others with
-// operations such as Split and Pack. Operations can be chained, and copy no data. Nothing is read until
-// [Dataset.Open], which also reports invalid arguments.
-//
-// Weighted and Mix draw different samples in each epoch, so call them last. If either is followed by Select, Split or
-// Weighted, or Weighted by Pack or Bucket, all epochs use one draw. If that draw omits rows, a pipeline that shuffles
-// returns an error when its second epoch starts, unless Select or Config.Select was applied to the draw.
-//
-// Select, Split and Weighted depend on row numbers, so they freeze the list of files. For example, d.Select(rows)
-// reads the files that d found when it was last opened. If d was never opened, the list is fixed when the selection
-// is first opened. Files that are added later are ignored with a warning. A changed or removed file is an error.
+// Dataset implements pipeline.Dataset.
 type Dataset struct {
 	// open opens the files as tables, and applies the operations. common contains the default options for all tables.
 	// mode specifies how later operations read the rows: view.Direct if they only renumber rows, and a higher value if
@@ -38,17 +28,13 @@ type openOptions struct {
 	readLimit  view.ReadLimit // limits concurrent reads while Open measures row lengths in custom datasets
 }
 
-// Select returns the samples with these numbers, in this order. Keep them ascending for the
-// orders "streaming" and "interleaved". The caller must not change rows afterwards.
+// Select implements pipeline.Dataset.Select.
 func (d Dataset) Select(rows []int) Dataset {
 	d = freeze(d).rejectStreams("select", "to read only part of a stream, filter rows in the stream's transform, or open fewer files")
 	return d.derive(view.Direct, func(s *view.Set) (*view.Set, error) { return s.Select(rows) })
 }
 
-// Split returns a random fraction of the samples, and the rest. Both keep their order. If classes
-// isn't nil, it has the class of each sample, and each class is split by the fraction.
-//
-// Open returns an error if a repeated row would be on both sides, so split before you repeat rows.
+// Split implements pipeline.Dataset.Split.
 func (d Dataset) Split(fraction float64, seed uint64, classes []int) (some, rest Dataset) {
 	d = freeze(d).rejectStreams("split", splitStreamsAdvice) // frozen once, for both sides
 	side := func(isRest bool) Dataset {
@@ -57,12 +43,7 @@ func (d Dataset) Split(fraction float64, seed uint64, classes []int) (some, rest
 	return side(false), side(true)
 }
 
-// SplitShards is like [Dataset.Split], but keeps each shard whole, so that reading one split of remote data does
-// not download the other. Here, a shard is the smallest unit that can be fetched separately: see
-// shards.Table.Units. The fraction is approximate, and Open warns if the result is far off.
-//
-// To keep other groups whole instead of shards, such as episodes, pass sizes. It lists the length of each group
-// of consecutive samples.
+// SplitShards implements pipeline.Dataset.SplitShards.
 func (d Dataset) SplitShards(fraction float64, seed uint64, sizes []int) (some, rest Dataset) {
 	d = freeze(d).rejectStreams("split", splitStreamsAdvice)
 	// Without sizes, the first side to be opened stores the sizes of its shards here. The other side must use the same
@@ -86,39 +67,29 @@ func (d Dataset) SplitShards(fraction float64, seed uint64, sizes []int) (some, 
 	return side(false), side(true)
 }
 
-// Weighted draws length samples in each epoch, with replacement, as sampler.Weighted does. A length
-// of 0 means as many as d has. The samples of a batch keep the numbers that they have in d.
+// Weighted implements pipeline.Dataset.Weighted.
 func (d Dataset) Weighted(weights []float64, length int) Dataset {
 	d = freeze(d).rejectStreams("weighted", "to sample some rows more often than others, "+
 		"put them in a separate stream and mix streams by weight")
 	return d.derive(view.Direct, func(s *view.Set) (*view.Set, error) { return s.Weighted(weights, length) })
 }
 
-// Concat concatenates datasets, which must have the same columns. The Sources field of a batch identifies the
-// dataset of each row.
-//
-// If a JSON or CSV column has only whole numbers in one dataset and fractions in another, set its type to
-// "float64" in Options.Types. The same applies to [Mix].
+// Concat implements pipeline.Concat.
 func Concat(sets ...Dataset) Dataset { return compose(sets, view.Copied, view.Concat) }
 
-// Mix draws length samples in each epoch from several datasets, by weight, as sampler.Mixture does. A length of
-// 0 means the total length of those with a weight above 0, which is endless if one of them is an endless [Stream].
-// For packed datasets, the weights are proportions of tokens. With a packed Stream they count packed rows, and for
-// bucketed datasets they count buckets. A share must be 0 or at least 1e-9. The samples of a batch are numbered
-// as in [Concat].
+// Mix implements pipeline.Mix.
 func Mix(sets []Dataset, weights []float64, length int) Dataset {
 	return compose(sets, view.Copied, func(parts []*view.Set) (*view.Set, error) { return view.Mix(parts, nil, weights, length) })
 }
 
-// Source is a named, weighted dataset for [MixNamed].
+// Source mirrors pipeline.Source, which documents the fields that both have.
 type Source struct {
 	Name   string
 	Data   Dataset
 	Weight float64
 }
 
-// MixNamed is [Mix] for sources with names. With Config.AllowChanges, a run can then remove sources,
-// and add them anywhere. A run that doesn't change reads the same rows as with Mix.
+// MixNamed implements pipeline.MixNamed.
 func MixNamed(sources []Source, length int) Dataset {
 	var sets []Dataset
 	var names []string
@@ -131,47 +102,22 @@ func MixNamed(sources []Source, length int) Dataset {
 	return compose(sets, view.Copied, func(parts []*view.Set) (*view.Set, error) { return view.Mix(parts, names, weights, length) })
 }
 
-// Packing specifies how to pack documents into rows.
-//
-// Per-token columns are packed along with the tokens. If some documents or sources do not have such a column,
-// set its default value in Options.Fill; token_type_ids and mm_token_type_ids default to 0. To give a document the
-// default, a stream's transform should return an empty list or omit the column.
+// Packing mirrors pipeline.Packing, which documents the fields that both have.
 type Packing struct {
-	// Length is the number of tokens in a row.
-	Length int
-	// Column names the token column. The default is input_ids, tokens, or the only column of integer lists.
-	Column string
-	// Strategy is "best_fit" (the default), which splits only documents that are longer than a
-	// row, or "concat", which joins all documents and splits them at the end of each row.
+	Length   int
+	Column   string
 	Strategy string
-	// Pad is the token that fills the end of a row.
-	Pad int
-	// LossMask names a column with a number for each token, such as completion_mask. If a token's number is
-	// 0, its label becomes -100, which the loss ignores.
+	Pad      int
 	LossMask string
-	// Flatten is for models that treat a batch as one sequence. It adds the column seq_idx (int32), which
-	// numbers the documents of a batch from 0. In Python, each column is also reshaped to a single row.
-	Flatten bool
-	// Keep names columns to include although they do not have one value per token, as in Keep("pixel_values").
-	// Each becomes a ragged column that concatenates the items of the documents in order. A document may have no
-	// items, and a scalar counts as one item. The type and all dimensions but the first must be the same in all
-	// documents. Because a stream's transform may omit the column, rely on its type and shape only in batches
-	// where it has items.
-	//
-	// If Keep names position_ids, that column replaces the positions that count from 0. It has an item
-	// for each token. If an item has several numbers, a packed row has the shape [numbers, Length].
-	//
-	// A document with kept values is never split, so Keep needs the strategy "best_fit".
-	Keep KeptColumns
-	// TooLong specifies what happens to a document that is longer than a row. By default it is split, or is an error
-	// if it has kept values, or if its labels or LossMask exclude some tokens. With "drop", it is left out.
-	TooLong string
+	Flatten  bool
+	Keep     KeptColumns
+	TooLong  string
 }
 
-// KeptColumns is a list of column names for Packing.Keep. It is not a slice, so that [Packing] stays comparable.
+// KeptColumns implements pipeline.KeptColumns.
 type KeptColumns struct{ text string } // each name follows a zero byte
 
-// Keep returns a KeptColumns with the given names.
+// Keep implements pipeline.Keep.
 func Keep(names ...string) (k KeptColumns) {
 	for _, name := range names {
 		k.text += "\x00" + name
@@ -179,18 +125,10 @@ func Keep(names ...string) (k KeptColumns) {
 	return k
 }
 
-// Names returns the arguments of [Keep].
+// Names implements pipeline.KeptColumns.Names.
 func (k KeptColumns) Names() []string { return strings.Split(k.text, "\x00")[1:] }
 
-// Pack joins documents into rows of a fixed length, to reduce padding. Batches have these columns:
-//
-//   - input_ids, labels and position_ids (int64), and the dataset's other per-token columns.
-//   - cu_seq_lens_q and cu_seq_lens_k (int32, ragged): the offsets of all documents in the batch.
-//   - max_length_q and max_length_k (int32): the length of the longest document, repeated in each row.
-//
-// The padding at the end of a row counts as a document. Tokens whose attention_mask is 0 are left out, and stored
-// position_ids or seq_lengths can divide a row into documents. It is an error if packing would ignore the labels, a
-// loss mask or the images of a document. See docs/guides/datasets.md.
+// Pack implements pipeline.Dataset.Pack.
 func (d Dataset) Pack(p Packing) Dataset {
 	packing := view.Packing{
 		Length:   p.Length,
@@ -209,35 +147,19 @@ func (d Dataset) Pack(p Packing) Dataset {
 	return d.derive(use, func(s *view.Set) (*view.Set, error) { return s.Pack(packing) })
 }
 
-// Bucket groups rows of similar length into buckets, to reduce padding. A bucket has at most the given number of
-// tokens after padding, including any padding from Options.PadMultiple. column names the token column, with the
-// same default as Packing.Column.
-//
-// Config.BatchSize then counts buckets. A batch contains their padded rows and an attention_mask column.
-// Tokenize without padding, because a generated mask marks every token of a row as real. It is an error if the
-// first rows are evidently padded.
+// Bucket implements pipeline.Dataset.Bucket.
 func (d Dataset) Bucket(tokens int, column string) Dataset {
 	return d.BucketBy(Bucketing{Size: float64(tokens), Column: column})
 }
 
-// Bucketing specifies how to group rows of similar length.
+// Bucketing mirrors pipeline.Bucketing, which documents the fields that both have.
 type Bucketing struct {
-	// Size is the limit for a bucket's number of rows times the length of its longest row.
-	Size float64
-	// Column names a numeric column with the length of each row, such as seconds of audio. It does not have to
-	// be included in the batches. It may also be a list column, as for [Dataset.Bucket].
-	Column string
-	// Lengths contains the length of each row, in place of Column. The caller must not change it afterwards.
+	Size    float64
+	Column  string
 	Lengths []float64
 }
 
-// BucketBy is [Dataset.Bucket] for lengths in any unit. A length that is null, NaN, negative or
-// above Size is an error. Batches get an attention_mask only if they have the column input_ids.
-// Options.PadMultiple still pads the batches. That padding does not count toward Size if the lengths come from a
-// numeric column or from Lengths, since their unit may not be tokens.
-//
-// Open never runs Config.Transform to measure lengths. To bucket text that the transform tokenizes, provide the
-// lengths here, and name input_ids in Options.Pad.
+// BucketBy implements pipeline.Dataset.BucketBy.
 func (d Dataset) BucketBy(b Bucketing) Dataset {
 	d = d.rejectStreams("bucket", "to batch rows of different lengths, pack the stream or pad its batches")
 	return d.derive(view.Bucketed, func(s *view.Set) (*view.Set, error) { return s.Bucket(view.Bucketing(b)) })

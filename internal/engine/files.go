@@ -15,19 +15,13 @@ import (
 // For example, take d := Files(...), and sel := d.Select(rows), which freezes d. If d has been opened, sel reads the
 // files that d found last. Otherwise sel reads those that exist at its own first Open.
 
-// Files returns a Dataset with the rows of a file, directory, glob pattern or URL: see shards.Open. Zero fields
-// of opts default to the values in Config.Options.
-//
-// opts.SkipBad also covers the corrupt images of these files, and their rows that Config.Transform rejects. It does not
-// cover the rows of other sources, whereas Config.SkipBad is one limit for all of them.
+// Files implements pipeline.Files.
 func Files(path string, opts storage.Options) Dataset {
 	return fileDataset{path: path, opts: opts, latest: new(fileList)}.dataset()
 }
 
 // Borrowed returns the rows of a table that is open already. path is what it was opened with. The
 // pipeline doesn't close the table: the caller does, after the pipeline.
-//
-// Deprecated: This is shardfeed's own plumbing. It keeps working, but programs don't need it.
 func Borrowed(t *storage.Table, path string) Dataset {
 	return Dataset{open: func(common openOptions, _ view.ReadMode) (*view.Set, error) {
 		return view.Borrowed(t, path, common.Options), nil

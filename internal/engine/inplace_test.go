@@ -14,9 +14,11 @@ import (
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/engine"
+	"github.com/shardfeed/shardfeed/internal/handle"
 	"github.com/shardfeed/shardfeed/internal/storage"
 	"github.com/shardfeed/shardfeed/internal/testsupport/needs"
 	"github.com/shardfeed/shardfeed/pipeline/convert"
+	"github.com/shardfeed/shardfeed/shards"
 )
 
 // writeTokenFiles writes three files of consecutive uint32 tokens, starting at 0, and returns their paths. Two of the
@@ -120,7 +122,7 @@ func TestFileModifiedAfterOpen(t *testing.T) {
 					}
 					dir = filepath.Join(t.TempDir(), "shards")
 					file = filepath.Join(dir, "part-00000.arrow")
-					_, err = convert.Write(t.Context(), table, dir, convert.Options{Rows: 10_000})
+					_, err = convert.Write(t.Context(), handle.WithTable(new(shards.Table), table), dir, convert.Options{Rows: 10_000})
 					if err = errors.Join(err, table.Close()); err != nil {
 						t.Fatal(err)
 					}

@@ -19,13 +19,12 @@ import (
 // This file creates a Pipeline. Open and New both validate the options, wrap the data in a view.Set, and then
 // assemble the parts that read it. Open also determines the columns, and starts to prefetch files.
 
-// Open returns a pipeline for a file, directory, glob pattern or URL: see shards.Open. The caller must close the
-// pipeline. Canceling ctx stops background work, so ctx must stay valid until then.
+// Open implements pipeline.Open.
 func Open(ctx context.Context, path string, cfg Config) (*Pipeline, error) {
 	return Files(path, storage.Options{}).Open(ctx, cfg)
 }
 
-// Open returns a pipeline for the dataset, as the function [Open] does.
+// Open implements pipeline.Dataset.Open.
 func (d Dataset) Open(ctx context.Context, cfg Config) (*Pipeline, error) {
 	p, err := newPipeline(cfg)
 	if err != nil {
@@ -79,10 +78,7 @@ func (p *Pipeline) finishOpen(ctx context.Context) (err error) {
 	return nil
 }
 
-// New returns a pipeline for a custom dataset. To pad, split, mix or pack the data, use [Own] instead.
-//
-// New uses only the SkipBad, Skipped, Alloc and Warn fields of Config.Options. Setting an option that would change
-// the rows, or Images options that change pixels, is an error. Options such as Cache have no effect.
+// New implements pipeline.New.
 func New(data Data, cfg Config) (*Pipeline, error) {
 	p, err := newPipeline(cfg)
 	if err != nil {

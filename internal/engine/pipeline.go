@@ -14,8 +14,7 @@ import (
 // This file contains the Pipeline's methods for reading batches, saving a position and resuming from it. They
 // rely on a plan, which lists the samples of each step. open.go creates the Pipeline.
 
-// Pipeline reads the batches of one rank (training process). Create one with [Open], [Dataset.Open] or [New]. It
-// is safe for concurrent use.
+// Pipeline implements pipeline.Pipeline.
 type Pipeline struct {
 	openedDataset                    // the dataset and the configuration
 	batchColumns                     // describes the columns of the batches
@@ -35,9 +34,7 @@ type Pipeline struct {
 	active activeReads // lets Close cancel running reads
 }
 
-// Close stops background work and closes the files. It may be called more than once, and from any goroutine.
-// Current and future iterations and reads fail with [ErrClosed]. Close cancels the context passed to Data.Read
-// and Config.Transform, and an iteration ends only after those calls have returned.
+// Close implements pipeline.Pipeline.Close.
 func (p *Pipeline) Close() error {
 	p.active.close()
 	if p.cancel != nil {
@@ -49,25 +46,21 @@ func (p *Pipeline) Close() error {
 // plan returns the current sampling plan, which determines the samples in each batch.
 func (p *Pipeline) plan() *samplingPlan { return p.current.Load() }
 
-// Plan returns the samples that this rank reads in each step, without reading them. It does not describe how
-// [Dataset.Pack] assigns documents to rows.
+// Plan implements pipeline.Pipeline.Plan.
 func (p *Pipeline) Plan() loader.Plan { return p.plan() }
 
-// Steps returns the number of batches that this rank reads in an epoch. If the run has resumed in the middle of an
-// epoch after files were added, the number grows when the next epoch begins.
+// Steps implements pipeline.Pipeline.Steps.
 func (p *Pipeline) Steps() int { return p.plan().forEpoch(int(p.epoch.Load())).steps }
 
-// Sampler returns the sampler of this rank, which does not apply Config.DropLast. With Config.Accumulation, its
-// steps are optimizer steps. Like [Pipeline.Steps], it describes the current epoch.
+// Sampler implements pipeline.Pipeline.Sampler.
 func (p *Pipeline) Sampler() sampler.Distributed { return p.plan().SamplerAt(int(p.epoch.Load())) }
 
-// Epoch yields the batches of one epoch, omitting the first skip batches: see [Pipeline.Epochs].
+// Epoch implements pipeline.Pipeline.Epoch.
 func (p *Pipeline) Epoch(ctx context.Context, epoch, skip int) iter.Seq2[*batch.Batch, error] {
 	return p.Epochs(ctx, epoch, skip, epoch+1)
 }
 
-// Epochs yields the batches of epochs first to end-1. It omits the first skip batches of the first epoch. A
-// batch is valid until the loop body returns. Iteration stops after an error.
+// Epochs implements pipeline.Pipeline.Epochs.
 func (p *Pipeline) Epochs(ctx context.Context, first, skip, end int) iter.Seq2[*batch.Batch, error] {
 	return func(yield func(*batch.Batch, error) bool) {
 		ctx := p.active.begin(ctx)
@@ -90,8 +83,7 @@ func (p *Pipeline) Epochs(ctx context.Context, first, skip, end int) iter.Seq2[*
 	}
 }
 
-// Read returns the batch of any step, without prefetching. The caller must release the batch. The error is a
-// *batch.SampleError if a sample cannot be read, or a *shards.LostError if its file is missing or corrupt.
+// Read implements pipeline.Pipeline.Read.
 func (p *Pipeline) Read(ctx context.Context, step batch.Step) (*batch.Batch, error) {
 	b, _, err := p.read(ctx, step)
 	return b, err
@@ -124,19 +116,14 @@ func (p *Pipeline) fetch(ctx context.Context, step batch.Step) (*batch.Batch, er
 	return b, err
 }
 
-// Seek notifies the streams that an iteration will start at the given step. It warns if reaching that step is
-// slow, and lets failed stream lanes retry. Epoch and Epochs call it automatically, so call it only if you use a
-// custom loader. Unlike io.Seeker, it does not set a position, because each call to Read specifies its step.
+// Seek implements pipeline.Pipeline.Seek.
 func (p *Pipeline) Seek(epoch, skip int) {
 	p.epoch.Store(int64(epoch))
 	_ = p.epochLimit.enter(epoch) // reading a step of the epoch returns the same error
 	p.prepareStreams(p.plan(), epoch, skip)
 }
 
-// Cursor returns the position after a step. Save it with the model that was trained on the step.
-// With a [Stream], save each rank's cursor: see [JoinCursors].
-//
-// After an epoch's last batch, the cursor is still in that epoch. [Pipeline.Resume] returns the next one.
+// Cursor implements pipeline.Pipeline.Cursor.
 func (p *Pipeline) Cursor(after batch.Step) sampler.Cursor {
 	plan := p.plan()
 	c := plan.CursorAt(after.Epoch, after.Index+1)
@@ -148,9 +135,7 @@ func (p *Pipeline) Cursor(after batch.Step) sampler.Cursor {
 	return plan.withBookmarks(c, counts)
 }
 
-// From resumes from a cursor, and yields batches until the run has completed the given total number of epochs.
-// The zero Cursor starts a new run. Each iteration over the result calls [Pipeline.Resume] and then
-// [Pipeline.Epochs]. If the cursor does not match the dataset, From yields only an error.
+// From implements pipeline.Pipeline.From.
 func (p *Pipeline) From(ctx context.Context, c sampler.Cursor, epochs int) iter.Seq2[*batch.Batch, error] {
 	return func(yield func(*batch.Batch, error) bool) {
 		epoch, skip, err := p.Resume(c)
@@ -162,14 +147,7 @@ func (p *Pipeline) From(ctx context.Context, c sampler.Cursor, epochs int) iter.
 	}
 }
 
-// Resume returns the arguments for Epochs that continue a run from a cursor. The zero Cursor starts a new run.
-// A cursor from the last batch of an epoch resumes at the start of the next epoch, also with Config.DropLast.
-// The number of ranks and the global batch size may have changed: see sampler.Distributed.Resume. A [Stream] can
-// resume with any global batch size. The cursor has a fingerprint of the files, which may have been moved or copied.
-// Any other change to the dataset requires Config.AllowChanges.
-//
-// Call Resume before Epochs, Plan and Sampler, because it also restores settings from the cursor: the lanes
-// chosen by "streaming:auto", and the history of changes to a mixture. If it fails, the pipeline is unchanged.
+// Resume implements pipeline.Pipeline.Resume.
 func (p *Pipeline) Resume(c sampler.Cursor) (epoch, skip int, err error) {
 	p.resumeMu.Lock()
 	defer p.resumeMu.Unlock()

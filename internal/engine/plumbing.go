@@ -5,17 +5,16 @@ import (
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/engine/imaging"
+	"github.com/shardfeed/shardfeed/internal/handle"
 	"github.com/shardfeed/shardfeed/loader"
 )
 
-// This file contains the methods that few programs need. They are exported for package trainer/loop, and for the
+// This file contains the methods that pipeline.Pipeline lacks. They are for package trainer/loop, and for the
 // shardfeed command, which reads data on behalf of Python's Loader.
 
 // ReadReplaced is like [Pipeline.Read], but also returns the step that was actually read. That step is resolved
 // (see [Pipeline.Resolve]), and samples from missing or corrupt shards are replaced in it. Replacements for
 // individual bad samples appear only in the batch.
-//
-// Deprecated: This is shardfeed's own plumbing. It keeps working, but programs don't need it.
 func (p *Pipeline) ReadReplaced(ctx context.Context, step batch.Step) (*batch.Batch, batch.Step, error) {
 	return p.read(ctx, step)
 }
@@ -23,16 +22,12 @@ func (p *Pipeline) ReadReplaced(ctx context.Context, step batch.Step) (*batch.Ba
 // Resolve expands the buckets of a step into rows. After [Dataset.Bucket], each sample in a planned step is a
 // bucket: a group of rows of similar length. Resolve lists those rows instead, and sets Step.Groups. Steps
 // without buckets are returned unchanged. Read accepts both forms.
-//
-// Deprecated: This is shardfeed's own plumbing. It keeps working, but programs don't need it.
 func (p *Pipeline) Resolve(ctx context.Context, step batch.Step) (batch.Step, error) {
 	return p.batches.resolve(ctx, step)
 }
 
 // Sources returns the batch.Batch.Sources of a resolved step, without reading its rows: the index of
 // each row's source in the mixture or concatenation. It is not a list of the [Source] values.
-//
-// Deprecated: This is shardfeed's own plumbing. It keeps working, but programs don't need it.
 func (p *Pipeline) Sources(ctx context.Context, step batch.Step) ([]int, error) {
 	return p.reader.Sources(ctx, step.Samples)
 }
@@ -54,34 +49,24 @@ func (p *Pipeline) Jump(after, next batch.Step) {
 
 // DropsLast reports whether Config.DropLast is set, not whether an epoch has a partial step to drop.
 // If it is set, [Pipeline.Steps] is the same on all ranks. It is plumbing for trainer/loop.
-//
-// Deprecated: This is shardfeed's own plumbing. It keeps working, but programs don't need it.
 func (p *Pipeline) DropsLast() bool { return p.cfg.DropLast }
 
 // AddStats adds the statistics of an external loader to [Pipeline.Stats]. trainer/loop uses it when it runs a
 // separate loader for a type that embeds the Pipeline.
-//
-// Deprecated: This is shardfeed's own plumbing. It keeps working, but programs don't need it.
 func (p *Pipeline) AddStats(s loader.Stats) { p.external.add(s) }
 
 // Buckets returns the name of the column that [Dataset.Bucket] has sorted by, not the buckets
 // themselves. It returns "*" if the user supplied the row lengths instead of a column, and "" if the data has
 // no buckets.
-//
-// Deprecated: This is shardfeed's own plumbing. It keeps working, but programs don't need it.
 func (p *Pipeline) Buckets() string { return p.reader.BucketColumn }
 
 // Units returns the number of samples in each shard that [Dataset.SplitShards] would keep whole. Another process
 // can pass the result to SplitShards as sizes to reproduce the split.
-//
-// Deprecated: This is shardfeed's own plumbing. It keeps working, but programs don't need it.
 func (p *Pipeline) Units() ([]int, error) { return p.set.Units() }
 
 // Snapshots returns the list of files (shards.Table.Snapshot) for each call to [Files] in the Dataset, from left
 // to right. Another process can set them as Options.Snapshot to read the same files. Within one Go program, the
 // Dataset does this automatically.
-//
-// Deprecated: This is shardfeed's own plumbing. It keeps working, but programs don't need it.
 func (p *Pipeline) Snapshots() (all [][]byte) {
 	for _, t := range p.set.Tables() {
 		all = append(all, t.Snapshot())
@@ -91,8 +76,6 @@ func (p *Pipeline) Snapshots() (all [][]byte) {
 
 // Stamp returns a text that changes if one of the local files is written or replaced: see
 // shards.Origin.Stamp. It is not a timestamp. Unlike [Pipeline.Version], it checks the files again on each call.
-//
-// Deprecated: This is shardfeed's own plumbing. It keeps working, but programs don't need it.
 func (p *Pipeline) Stamp() (string, error) {
 	all := ""
 	for _, table := range p.set.Tables() {
@@ -107,22 +90,16 @@ func (p *Pipeline) Stamp() (string, error) {
 
 // FileOf is like [Pipeline.File] for one column. In a media directory, a row may have a file for each
 // column.
-//
-// Deprecated: This is shardfeed's own plumbing. It keeps working, but programs don't need it.
 func (p *Pipeline) FileOf(sample int, column string) string { return p.columnFile(sample, column) }
 
 // ImageEpoch returns the epoch argument for the decoders of [Images.Decoders], which seeds the random crops and
 // flips of a step. The result is usually step.Epoch. After Weighted or Mix, and in a [Stream], a sample can
 // repeat within an epoch. The result is then a random number for each step, so that the repeat gets another crop.
-//
-// Deprecated: This is shardfeed's own plumbing. It keeps working, but programs don't need it.
 func (p *Pipeline) ImageEpoch(step batch.Step) int { return p.batches.augmentationSeed(step) }
 
 // Frames determines how the images in one row of a batch of encoded files share a random crop, for a program
 // that decodes them with [Images.Decoders]. It also warns about columns that will not stay aligned with the
 // row's main image. The result is valid as long as the batch is.
-//
-// Deprecated: This is shardfeed's own plumbing. It keeps working, but programs don't need it.
 func (p *Pipeline) Frames(files *batch.Batch, row int) Frames {
 	if p.images == nil {
 		return Frames{}
@@ -132,11 +109,16 @@ func (p *Pipeline) Frames(files *batch.Batch, row int) Frames {
 
 // ImageAdvice returns advice on decoding images faster. It returns "" if images take at most half of the
 // total decoding time.
-//
-// Deprecated: This is shardfeed's own plumbing. It keeps working, but programs don't need it.
 func (s Stats) ImageAdvice() string {
 	if s.Images <= s.Decode/2 {
 		return ""
 	}
 	return "store smaller images" + imaging.LibraryAdvice()
 }
+
+// trainer/loop finds these methods by type assertion.
+var (
+	_ handle.Pipeline = (*Pipeline)(nil)
+	_ handle.Engine   = (*Pipeline)(nil)
+	_ handle.Plan     = (*samplingPlan)(nil)
+)

@@ -12,8 +12,7 @@ import (
 // [Pipeline.Read], to create a custom loader that shares the pipeline's tuning of workers and prefetching.
 func (p *Pipeline) LoaderConfig() loader.Config { return p.loader.Config() }
 
-// Prefetch returns the initial values of Config.Workers and Config.Prefetch, with defaults applied. It does not
-// fetch anything. A loader with this Config keeps both values fixed.
+// Prefetch implements pipeline.Pipeline.Prefetch.
 func (p *Pipeline) Prefetch() loader.Config {
 	return loader.Config{Workers: p.cfg.Workers, Prefetch: p.cfg.Prefetch}
 }

@@ -9,35 +9,32 @@ import (
 	"github.com/shardfeed/shardfeed/loader"
 )
 
-// Stats reports how a Pipeline has spent its time. The counters of loader.Stats and the times of
-// the stages never decrease, so a monitoring system can compute their rates. Pace contains current values.
+// Stats mirrors pipeline.Stats, which documents the fields that both have.
 type Stats struct {
-	// Stats describes the iterations over Epoch and Epochs. Its WaitShare is the fraction of their time spent
-	// waiting for data, including the time that Open spent fetching and decoding files. If loader.Map consumes
-	// the pipeline, these numbers describe Map instead of your training loop: see loader.Mapper.
 	loader.Stats
-	// The time that batches spent in each stage, summed over the workers. Files are downloaded and decoded
-	// into a cache in the background. That work counts only while a batch waits for it.
-	Download  time.Duration // fetching remote files
-	Decode    time.Duration // decoding files into the cache, and decoding images
-	Images    time.Duration // the part of Decode that is for images
-	Gather    time.Duration // copying rows into batches, from memory or the disk
-	Transform time.Duration // the program's own code: Config.Transform, Streaming.Transform and Data.Read
+	Download  time.Duration
+	Decode    time.Duration
+	Images    time.Duration
+	Gather    time.Duration
+	Transform time.Duration
 
-	// Pace reports the current number of workers and prefetch depth. It also separates recent waiting from
-	// waiting at startup and between epochs.
 	Pace loader.Pace
 
+	Setup Setup `json:"-"`
+}
+
+// Setup contains the facts about a pipeline that the advice of [Stats.Bottleneck] depends on.
+type Setup struct {
 	streams    bool // whether the pipeline has streams
 	localRanks int  // the number of ranks on this machine
 }
 
-// Stats returns the statistics since Open. It may be called at any time.
+// Stats implements pipeline.Pipeline.Stats.
 func (p *Pipeline) Stats() Stats {
 	s := p.batches.times.stats(p.external.plus(p.loader.Stats()), p.set)
 	s.Pace = p.loader.Pace()
 	s.Pace.Start += p.batches.times.tables.Sum(timing.Opening) // the wait at startup includes Open
-	s.localRanks = p.cfg.localRanks()
+	s.Setup.localRanks = p.cfg.localRanks()
 	return s
 }
 
@@ -93,7 +90,7 @@ func (t *stageTimes) splitCacheWait(totalWait time.Duration) {
 
 // addStreamTimes adds to s the time that the streams in set have spent reading and transforming rows.
 func (s *Stats) addStreamTimes(set *view.Set) {
-	s.streams = set.HasStreams()
+	s.Setup.streams = set.HasStreams()
 	for _, source := range set.Streams() {
 		if !source.Foreign { // the process that runs a foreign transform measures it
 			s.Transform += time.Duration(source.Transforming.Load())

@@ -107,7 +107,7 @@ func TestNPZSplitsInCacheIndexAndStream(t *testing.T) {
 			t.Errorf("the stream of %s has %d rows and the error %v, want %d rows", c.split, rows, err, len(digits))
 		}
 	}
-	if sum, err := storage.VerifyWith(dir, storage.Options{}, nil, func(p storage.Problem) { t.Error(p) }); sum.Rows != 7 || err != nil {
+	if sum, err := storage.Verify(dir, storage.Options{}, nil, func(p storage.Problem) { t.Error(p) }); sum.Rows != 7 || err != nil {
 		t.Errorf("Verify returns %+v and %v, want 7 rows", sum, err)
 	}
 }

@@ -47,7 +47,7 @@ func filesWithContent(t *testing.T, text, names string) map[string]string {
 	return files
 }
 
-// rowCounters contains a function for each API that reads a dataset: Open, OpenStream and VerifyWith. Each function
+// rowCounters contains a function for each API that reads a dataset: Open, OpenStream and Verify. Each function
 // returns the number of rows at path.
 var rowCounters = map[string]func(path string, opts storage.Options) (int, error){
 	"table": func(path string, opts storage.Options) (int, error) {
@@ -81,7 +81,7 @@ var rowCounters = map[string]func(path string, opts storage.Options) (int, error
 		return w.Len(), nil
 	},
 	"verify": func(path string, opts storage.Options) (int, error) {
-		v, err := storage.VerifyWith(path, opts, nil, func(p storage.Problem) { opts.Warn("bad: " + p.String()) })
+		v, err := storage.Verify(path, opts, nil, func(p storage.Problem) { opts.Warn("bad: " + p.String()) })
 		return v.Rows, err
 	},
 }
@@ -142,7 +142,7 @@ func TestZeroByteCompressedFilesAreReported(t *testing.T) {
 	refusalOf(t, writeFiles(t, t.TempDir(), lines), storage.Options{SkipBad: 1}, "1.jsonl.zst has 0 bytes")
 	lines["3.jsonl.gz"] = compressByExtension(t, ".gz", "")
 	var bad []string
-	v, err := storage.Verify(writeFiles(t, t.TempDir(), lines), nil, func(p storage.Problem) { bad = append(bad, p.File) })
+	v, err := storage.Verify(writeFiles(t, t.TempDir(), lines), storage.Options{}, nil, func(p storage.Problem) { bad = append(bad, p.File) })
 	if err != nil || v != (storage.Verified{Files: 4, Bad: 1, Rows: 4}) || !strings.HasSuffix(fmt.Sprint(bad), "/1.jsonl.zst]") {
 		t.Errorf("Verify = %+v, bad files %q, error %v; want 4 files and 4 rows, with only 1.jsonl.zst bad", v, bad, err)
 	}

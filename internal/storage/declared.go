@@ -22,8 +22,6 @@ import (
 // Such columns do not describe the types inside nested values, or whether binary values are UUIDs. If that information
 // is needed, Declare calls each function in inFiles, which must return [DeclaredInFiles] for one path of the table.
 // The first result that contains a key determines its type.
-//
-// Deprecated: This is shardfeed's own plumbing. It keeps working, but programs don't need it.
 func Declare(columns []Column, classes map[string][]string, inFiles ...func() []coltype.Type) []coltype.Type {
 	types := make([]coltype.Type, len(columns))
 	for i, c := range columns {
@@ -79,8 +77,6 @@ func dropConflictingNotes(t, other *coltype.Type) {
 // For Arrow and Parquet, the types come from the schema. For other formats, the batch columns of the first rows
 // determine which values are JSON and which numbers are floats. If the file cannot be read twice, such as a pipe,
 // the result is nil. That is not an error, because each value also carries its own type.
-//
-// Deprecated: This is shardfeed's own plumbing. It keeps working, but programs don't need it.
 func DeclaredInFiles(path string, opts Options) []coltype.Type {
 	if isPipe(path) {
 		return nil

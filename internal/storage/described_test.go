@@ -21,7 +21,7 @@ func TestTruncatedTokenFileIsReportedWithOldIndex(t *testing.T) {
 			t.Errorf("CopyFiles is %t: got %v, want an error about the size", opts.CopyFiles, err)
 		}
 	}
-	if sum, err := storage.VerifyWith(file, opts, nil, func(storage.Problem) {}); sum.Bad == 0 && err == nil {
+	if sum, err := storage.Verify(file, opts, nil, func(storage.Problem) {}); sum.Bad == 0 && err == nil {
 		t.Errorf("Verify returns %+v and %v, want a bad file or an error", sum, err)
 	}
 }

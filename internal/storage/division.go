@@ -13,8 +13,6 @@ import (
 // first.
 
 // Listing describes the files of a dataset. It is used by the Python package.
-//
-// Deprecated: This is shardfeed's own plumbing. It keeps working, but programs don't need it.
 type Listing struct {
 	// Uncounted reports whether [Open] would have to read all files to count their rows.
 	Uncounted bool
@@ -26,8 +24,6 @@ type Listing struct {
 }
 
 // List finds the files of a dataset as [Open] does, without decoding them. It is used by the Python package.
-//
-// Deprecated: This is shardfeed's own plumbing. It keeps working, but programs don't need it.
 func List(path string, opts Options) (Listing, error) {
 	found, err := findFiles(path, &opts)
 	defer source.Release(opts.Context)
@@ -52,8 +48,6 @@ func List(path string, opts Options) (Listing, error) {
 //
 // known is either nil or the result of [Stream.Known] for the same uncounted files and options. If it is not nil,
 // no rows are read before a scan, and Head returns nil.
-//
-// Deprecated: This is shardfeed's own plumbing. It keeps working, but programs don't need it.
 func OpenExact(path string, opts Options, known []byte) (*Stream, error) {
 	cfg := scan.Config{Exact: true}
 	if known != nil {
@@ -68,8 +62,6 @@ func OpenExact(path string, opts Options, known []byte) (*Stream, error) {
 
 // Known returns the column information inferred from the first rows, for [OpenExact]. Its format may change
 // between releases.
-//
-// Deprecated: This is shardfeed's own plumbing. It keeps working, but programs don't need it.
 func (s *Stream) Known() ([]byte, error) {
 	known, err := json.Marshal(s.inner.SaveSchema())
 	if err != nil {

@@ -33,7 +33,7 @@ func checkWarningEverywhere(t *testing.T, path string, opts storage.Options, row
 		err = stream.Close()
 	}
 	check("stream", err)
-	_, err = storage.VerifyWith(path, opts, nil, func(p storage.Problem) { t.Error(p) })
+	_, err = storage.Verify(path, opts, nil, func(p storage.Problem) { t.Error(p) })
 	check("verification", err)
 }
 
@@ -122,7 +122,7 @@ func TestAnnexedFileThatWasNotDownloaded(t *testing.T) {
 						}
 					}
 					said := ""
-					_, err := storage.Verify(dir, nil, func(p storage.Problem) { said += p.String() })
+					_, err := storage.Verify(dir, storage.Options{}, nil, func(p storage.Problem) { said += p.String() })
 					if !strings.Contains(fmt.Sprint(said, err), "git annex get") {
 						t.Errorf("verifying the pointer %s: %s, %v", name, said, err)
 					}

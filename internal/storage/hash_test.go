@@ -186,7 +186,7 @@ func TestClassFile(t *testing.T) {
 			t.Errorf("%s has other class names", path)
 		}
 	}
-	if verified, err := storage.Verify(dir, nil, func(p storage.Problem) { t.Error(p.Err) }); err != nil {
+	if verified, err := storage.Verify(dir, storage.Options{}, nil, func(p storage.Problem) { t.Error(p.Err) }); err != nil {
 		t.Errorf("Verify returned %+v and %v", verified, err)
 	}
 	if err := os.Remove(dir + "/.classes"); err != nil {

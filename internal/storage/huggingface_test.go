@@ -62,7 +62,7 @@ func TestRowsMatchHuggingFaceDatasets(t *testing.T) {
 				t.Errorf("%s: %v: SHA-256 %s, want %s", name, c, got, want.Columns[c.Name])
 			}
 		}
-		if v, err := storage.Verify("testdata/huggingface/"+name, nil, func(p storage.Problem) { t.Error(p) }); err != nil || v.Rows != want.Rows {
+		if v, err := storage.Verify("testdata/huggingface/"+name, storage.Options{}, nil, func(p storage.Problem) { t.Error(p) }); err != nil || v.Rows != want.Rows {
 			t.Errorf("Verify: %+v, %v", v, err)
 		}
 	}
@@ -212,7 +212,7 @@ func TestVerifyDetectsIrregularTensorShape(t *testing.T) {
 		t.Fatal(err)
 	}
 	var problems []storage.Problem
-	if v, err := storage.Verify(name, nil, func(p storage.Problem) { problems = append(problems, p) }); err != nil || v.Bad != 1 || !strings.Contains(problems[0].String(), `column "a2"`) {
+	if v, err := storage.Verify(name, storage.Options{}, nil, func(p storage.Problem) { problems = append(problems, p) }); err != nil || v.Bad != 1 || !strings.Contains(problems[0].String(), `column "a2"`) {
 		t.Errorf("Verify = %+v, %v with problems %v; want one problem in column a2", v, err, problems)
 	}
 }

@@ -205,7 +205,7 @@ func TestIndexMatchesDirectReadForEveryFormat(t *testing.T) {
 			}
 			opts.Whole = true
 			checkSameContent(t, data, opts, opts, file)
-			if v, err := storage.VerifyWith(file, quietOptions(t, storage.Options{}), nil, func(p storage.Problem) { t.Error(p) }); err != nil || v.Rows != table.Len() {
+			if v, err := storage.Verify(file, quietOptions(t, storage.Options{}), nil, func(p storage.Problem) { t.Error(p) }); err != nil || v.Rows != table.Len() {
 				t.Errorf("Verify = %+v, %v", v, err)
 			}
 		})

@@ -19,12 +19,7 @@ import (
 	"github.com/shardfeed/shardfeed/internal/storage/schema"
 )
 
-// Join combines several tables into one. The tables must have been written by a [Writer], possibly in different
-// processes. Join moves their shards to the directory dir, which must be on the same file system, and writes
-// index.json there. The caller is responsible for removing the original directories afterwards.
-//
-// If Join is interrupted, call it again. Several processes may do so at the same time. If Join would overwrite
-// unrelated files, it moves nothing and returns an error that wraps fs.ErrExist.
+// Join implements shards.Join.
 func Join(dir string, tables ...string) error {
 	if err := join(dir, tables); err != nil {
 		return fmt.Errorf("shards: %w", err)

@@ -162,7 +162,7 @@ func TestJSONFilesInTarAreParsedIntoColumns(t *testing.T) {
 	}
 	w.Close()
 	dir := writeTextFiles(t, ".tar", file.String())
-	if v, err := storage.Verify(dir, nil, func(p storage.Problem) { t.Error(p) }); err != nil || v.Rows != 2 {
+	if v, err := storage.Verify(dir, storage.Options{}, nil, func(p storage.Problem) { t.Error(p) }); err != nil || v.Rows != 2 {
 		t.Errorf("verified %+v, %v", v, err)
 	}
 	checkFirstRows(t, dir, storage.Options{}, `__key__=string|0|1 json.a=json|1|"x" json.b=[1 2]`, "")

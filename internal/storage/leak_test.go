@@ -50,7 +50,7 @@ func TestNoFileDescriptorOrMappingLeaks(t *testing.T) {
 		t.Errorf("after Close: %q", got)
 	}
 
-	if _, err := storage.Verify(dir, nil, func(p storage.Problem) { t.Error(p) }); err != nil {
+	if _, err := storage.Verify(dir, storage.Options{}, nil, func(p storage.Problem) { t.Error(p) }); err != nil {
 		t.Error(err)
 	}
 	for _, shard := range []string{"part-00002.arrow", "part-00001.arrow", "part-00000.arrow"} {
@@ -62,7 +62,7 @@ func TestNoFileDescriptorOrMappingLeaks(t *testing.T) {
 				t.Errorf("Open of the truncated %s: no error", shard)
 			}
 		}
-		if _, err := storage.Verify(dir, nil, func(storage.Problem) {}); err != nil {
+		if _, err := storage.Verify(dir, storage.Options{}, nil, func(storage.Problem) {}); err != nil {
 			t.Error(err)
 		}
 	}

@@ -29,7 +29,7 @@ func TestLFSPointerIsDetectedInEveryFormat(t *testing.T) {
 			checkLFSPointerError(t, path, name, storage.Options{})
 		}
 		said := ""
-		_, err := storage.Verify(dir, nil, func(p storage.Problem) { said += p.String() })
+		_, err := storage.Verify(dir, storage.Options{}, nil, func(p storage.Problem) { said += p.String() })
 		if !strings.Contains(fmt.Sprint(said, err), "git lfs pull") {
 			t.Errorf("verifying %s: %s, %v", name, said, err)
 		}

@@ -43,7 +43,7 @@ func TestReleasedIndexKeepsTheRowsThatItCounted(t *testing.T) {
 			}
 
 			problems := ""
-			sum, err := storage.VerifyWith(path, opts, nil, func(p storage.Problem) { problems += p.String() })
+			sum, err := storage.Verify(path, opts, nil, func(p storage.Problem) { problems += p.String() })
 			if err != nil || sum.Bad == 0 || !strings.Contains(problems, "the index needs to be built again") {
 				t.Errorf("Verify returned %+v and %v, and reported %q; want the advice to build the index again", sum, err, problems)
 			}

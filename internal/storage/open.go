@@ -21,39 +21,7 @@ import (
 	"github.com/shardfeed/shardfeed/internal/storage/source"
 )
 
-// Open opens a dataset for random access. path is a file, a directory, a glob pattern such as train/*.parquet,
-// a URL such as s3://bucket/train/ or hf://datasets/user/name, or an index written by [WriteIndex].
-// The caller must close the Table.
-//
-// Local Arrow files are memory-mapped in place. Most other data is decoded once, on all cores, into shards in
-// Options.Cache, which later calls and other processes reuse. If the row counts are known in advance, as in
-// Parquet files, Open returns immediately and Read decodes data on demand.
-//
-// # Arrow files
-//
-// In a directory, Open reads the files that end in .arrow, sorted by name. They must have the same columns.
-// If a local or remote directory has an index.json, only the shards listed there are read, and they must match it.
-// Skipped files are reported to Options.Warn. For a directory written by Dataset.save_to_disk of Hugging Face
-// datasets, Open maps the files listed in state.json, in that order.
-//
-// Open does not read the rows of Arrow files unless Options.Checksums is set. It does read the lengths of nested
-// lists, which must all be equal. Shards written by convert or shardfeed.write may have columns that cannot be read
-// in place, such as decimals and lists of text. Only those columns are decoded, and only if they are selected.
-//
-// # Token files and mounted buckets
-//
-// Local, uncompressed token files are also memory-mapped in place, unless Options.Documents or CopyFiles is set.
-// On an rclone or gcsfuse mount, token, Arrow and tar files are copied to the cache on demand, provided that the
-// cache is large enough for all of them.
-//
-// # Remote data
-//
-// Remote data is fetched one file at a time, with these exceptions:
-//
-//   - Parquet is fetched by row group, with only the selected columns.
-//   - Uncompressed .npy files in C order, and token files without Options.Documents, are fetched in slices
-//     of 32 to 64 MiB.
-//   - The files of a media directory are fetched in groups of 128 MiB.
+// Open implements shards.Open.
 func Open(path string, opts Options) (*Table, error) {
 	given := opts
 	defer opts.startProgressMonitor(path)()

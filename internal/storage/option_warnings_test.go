@@ -38,7 +38,7 @@ func checkEveryReaderWarns(t *testing.T, path string, opts storage.Options, want
 		err = stream.Close()
 	}
 	check("stream", takeWarnings(), err)
-	_, err = storage.VerifyWith(path, opts, nil, func(p storage.Problem) { t.Errorf("Verify reports %v", p) })
+	_, err = storage.Verify(path, opts, nil, func(p storage.Problem) { t.Errorf("Verify reports %v", p) })
 	check("Verify", takeWarnings(), err)
 }
 

@@ -59,7 +59,7 @@ func TestReadRaggedColumnsWrittenByPyArrow(t *testing.T) {
 			}
 		}
 	}
-	if v, err := storage.Verify("testdata/ragged.arrow", nil, func(p storage.Problem) { t.Error(p) }); err != nil || v.Rows != 40 {
+	if v, err := storage.Verify("testdata/ragged.arrow", storage.Options{}, nil, func(p storage.Problem) { t.Error(p) }); err != nil || v.Rows != 40 {
 		t.Errorf("Verify = %+v, %v; want 40 rows", v, err)
 	}
 }
@@ -230,7 +230,7 @@ func TestInvalidListOffsetsAreDetected(t *testing.T) {
 			t.Fatal(err)
 		}
 		var problems []string
-		if v, err := storage.Verify(dir, nil, func(p storage.Problem) { problems = append(problems, "shards: "+p.String()) }); err != nil || v.Bad != 1 || !slices.Equal(problems, []string{want}) {
+		if v, err := storage.Verify(dir, storage.Options{}, nil, func(p storage.Problem) { problems = append(problems, "shards: "+p.String()) }); err != nil || v.Bad != 1 || !slices.Equal(problems, []string{want}) {
 			t.Errorf("%+v: Verify: %+v, %v, %q, want %s", tt, v, err, problems, want)
 		}
 	}

@@ -321,7 +321,7 @@ func TestManifestMismatchIsDetected(t *testing.T) {
 				t.Errorf("Open: %v, want %s", err, want)
 			}
 			var problems []storage.Problem
-			v, err := storage.Verify(dir, nil, func(p storage.Problem) { problems = append(problems, p) })
+			v, err := storage.Verify(dir, storage.Options{}, nil, func(p storage.Problem) { problems = append(problems, p) })
 			if err != nil || v.Bad != 1 || len(problems) != 1 || problems[0].File != slashpath.Join(dir, tt.file) || !strings.Contains(problems[0].Err.Error(), want) {
 				// A wrong schema makes Verify report all three shards.
 				if tt.name != "another schema" || v.Bad != 3 {
@@ -387,7 +387,7 @@ func TestChecksumsDetectBitFlips(t *testing.T) {
 		} else if strings.Contains(err.Error(), "file is corrupt: its checksum is") {
 			quiet++
 		}
-		if v, err := storage.Verify(dir, nil, func(storage.Problem) {}); err != nil || v.Bad != 1 {
+		if v, err := storage.Verify(dir, storage.Options{}, nil, func(storage.Problem) {}); err != nil || v.Bad != 1 {
 			t.Errorf("byte %d is damaged: %+v, %v", i, v, err)
 		}
 		if _, err := f.WriteAt([]byte{b}, int64(i)); err != nil {

@@ -88,7 +88,7 @@ func TestSignedURLs(t *testing.T) {
 			t.Errorf("Open of %s: %v", path, err)
 		}
 		said := ""
-		if _, err := storage.Verify(root+path, nil, func(p storage.Problem) { said += p.File + p.Err.Error() }); err != nil {
+		if _, err := storage.Verify(root+path, storage.Options{}, nil, func(p storage.Problem) { said += p.File + p.Err.Error() }); err != nil {
 			said += err.Error()
 		}
 		if said == "" || strings.Contains(said, "hush") {

@@ -86,7 +86,7 @@ func TestStaleOrCorruptSequenceLengthsAreNotUsed(t *testing.T) {
 		if counts != nil || !strings.Contains(said, c.want) || c.want == "" && said != "" {
 			t.Errorf("got counts, or %q instead of %q", said, c.want)
 		}
-		if v, err := storage.VerifyWith(dir, storage.Options{Warn: func(string) {}}, nil, func(storage.Problem) {}); err != nil || v.Bad != c.bad {
+		if v, err := storage.Verify(dir, storage.Options{Warn: func(string) {}}, nil, func(storage.Problem) {}); err != nil || v.Bad != c.bad {
 			t.Errorf("%q: Verify gives %+v, %v", c.want, v, err)
 		}
 	}

@@ -26,14 +26,10 @@ import (
 // can't read: nulls, and columns of other types.
 var ErrUnsupported = ipcfile.ErrUnsupported
 
-// Column describes a column of a table. It adds the logical type to batch.Field, in which
-// text, images and booleans all have the type uint8.
+// Column mirrors shards.Column, which documents the fields that both have.
 type Column struct {
 	batch.Field
-	// Kind is "number", "bool", "string", "binary", "image" for image files, or "json"
-	// for values that no other kind can represent, such as lists of text.
-	Kind string
-	// Classes lists the class names, if the column contains class indices.
+	Kind    string
 	Classes []string
 }
 
@@ -78,12 +74,7 @@ func (t *Table) setRows(rows mapped.Reader) {
 	}
 }
 
-// Read returns a batch with the rows step.Samples, in that order. The caller
-// releases it. Pass Read to loader.New to read many steps.
-//
-// If a row can't be read, the error is a *batch.SampleError: the row doesn't exist,
-// or its file was truncated, changed or removed after Open. If the file is lost, the error is
-// a *[LostError].
+// Read implements shards.Table.Read.
 func (t *Table) Read(ctx context.Context, step batch.Step) (*batch.Batch, error) {
 	b, err := t.rows.Read(ctx, step)
 	if err == nil {
@@ -93,24 +84,22 @@ func (t *Table) Read(ctx context.Context, step batch.Step) (*batch.Batch, error)
 	return b, t.wrapLostError(ctx, err)
 }
 
-// Len returns the number of rows.
+// Len implements shards.Table.Len.
 func (t *Table) Len() int { return t.rows.Len() }
 
-// Bytes returns the approximate size of all rows, including columns that are not read.
+// Bytes implements shards.Table.Bytes.
 func (t *Table) Bytes() (n int64) { return t.rows.Bytes() }
 
-// Rows returns the number of rows of each shard.
+// Rows implements shards.Table.Rows.
 func (t *Table) Rows() []int { return t.rows.Rows() }
 
-// Units returns the number of rows in each piece of the table that can be fetched independently, for use with
-// sampler.Streaming. Unlike Rows, it merges the shards of a large tar, CSV or JSON file, and splits a large array
-// into slices.
+// Units implements shards.Table.Units.
 func (t *Table) Units() []int { return cache.Units(t.rows) }
 
-// Remote reports whether the files have to be downloaded.
+// Remote implements shards.Table.Remote.
 func (t *Table) Remote() bool { return t.isRemote }
 
-// File returns the name of the file that contains a row, for error messages. It returns "" if the row does not exist.
+// File implements shards.Table.File.
 func (t *Table) File(row int) string { return t.rows.File(row) }
 
 // OldRows returns a hint to include in the error when a saved position does not match the table. The hint names the
@@ -141,14 +130,13 @@ func (t *Table) Follow(epoch func(epoch, skip int) iter.Seq[batch.Step]) error {
 	return nil
 }
 
-// Fields returns the columns of batches. The caller must not change them.
+// Fields implements shards.Table.Fields.
 func (t *Table) Fields() []batch.Field { return t.rows.Fields() }
 
-// Columns describes the columns of batches. The caller must not change them.
+// Columns implements shards.Table.Columns.
 func (t *Table) Columns() []Column { return t.columns }
 
-// Categories returns the category names of each categorical column, indexed by code. Columns within a matrix are
-// included. The caller must not modify the result.
+// Categories implements shards.Table.Categories.
 func (t *Table) Categories() map[string][]string { return t.categories }
 
 // Paths returns the path of each column that comes from a struct field in Arrow or Parquet. A path lists the field
@@ -171,34 +159,22 @@ func (t *Table) HasTensors(column string) bool {
 // the table has another column of numeric lists whose lengths vary. The caller must not modify the result.
 func (t *Table) OneLength() []string { return t.rows.OneLength() }
 
-// Nulls returns the number of nulls in each column, if Options.Nulls is set. It returns
-// nil if some rows aren't decoded yet.
+// Nulls implements shards.Table.Nulls.
 func (t *Table) Nulls() []int { return t.rows.Nulls() }
 
-// Null reports whether a column is null in a row, if Options.Nulls is set or the column has
-// a value in Options.Fill.
+// Null implements shards.Table.Null.
 func (t *Table) Null(column, row int) bool {
 	null, _, _ := t.rows.Null(column, row) // Read returns the error
 	return null
 }
 
-// Lengths returns the length of each row in a ragged column, such as the number
-// of tokens. It doesn't read the values.
+// Lengths implements shards.Table.Lengths.
 func (t *Table) Lengths(column string) ([]int, error) { return t.rows.Lengths(column) }
 
-// Verify compares all shards with the checksums in index.json. It returns an error
-// for the first corrupt shard. It skips shards that are not listed in an index.json.
-//
-// Verify can run concurrently with the training loop, and cancel it on failure:
-//
-//	go func() {
-//		if err := table.Verify(ctx); err != nil {
-//			cancel(err) // from context.WithCancelCause
-//		}
-//	}()
+// Verify implements shards.Table.Verify.
 func (t *Table) Verify(ctx context.Context) error { return t.rows.Verify(ctx) }
 
-// Close waits for running calls to Read and closes the shards. It is safe to call Close more than once.
+// Close implements shards.Table.Close.
 func (t *Table) Close() error {
 	defer t.unpin()
 	if t.exact != nil {
@@ -210,8 +186,6 @@ func (t *Table) Close() error {
 // Footprint describes the disk space that the table's chunks use in the cache. Package pipeline uses it to check
 // that a sampling order stays within the cache size limit. It returns nil unless chunks are fetched and evicted
 // while the table is read.
-//
-// Deprecated: This is shardfeed's own plumbing. It keeps working, but programs don't need it.
 func (t *Table) Footprint() footprint.Table { return t.footprint }
 
 // ValueFile returns the name of the media file that a column contains in the given row, for error messages.

@@ -13,8 +13,6 @@ import (
 // TypedReader reads the rows of a table for package typed. It is used by convert.
 //
 // Plain keys come from the table's own batches. For all others, it opens the files again with Options.Whole.
-//
-// Deprecated: This is shardfeed's own plumbing. It keeps working, but programs don't need it.
 type TypedReader struct {
 	flat, whole *Table // either may be nil
 	keys        []typedKey
@@ -31,8 +29,6 @@ type typedKey struct {
 // TypedReader returns a reader for the table, which the caller must close. It returns nil if the table's options modify
 // nested values or times in batches, or select individual struct fields. In that case, use [Writer.Copy], which
 // preserves both the batches and the original rows.
-//
-// Deprecated: This is shardfeed's own plumbing. It keeps working, but programs don't need it.
 func (t *Table) TypedReader() (_ *TypedReader, err error) {
 	r := &TypedReader{flat: t}
 	if t.exact == nil {

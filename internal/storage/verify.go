@@ -19,14 +19,14 @@ import (
 	"github.com/shardfeed/shardfeed/internal/storage/source"
 )
 
-// Problem describes an error that [Verify] found in a file.
+// Problem mirrors shards.Problem, which documents the fields that both have.
 type Problem struct {
 	File  string
-	Batch int // the record batch, counted from 0, or -1 if it is unknown
+	Batch int
 	Err   error
 }
 
-// String returns the file, the record batch if it is known, and the error.
+// String implements shards.Problem.String.
 func (p Problem) String() string {
 	p.File = redact.Path(p.File)
 	if p.Batch < 0 {
@@ -38,19 +38,9 @@ func (p Problem) String() string {
 // Verified counts the files and rows that Verify has read.
 type Verified struct{ Files, Bad, Rows int }
 
-// Verify checks the integrity of a dataset by reading all of it. It accepts the same paths as [Open]. It calls report
-// once for each bad file: one that is malformed, does not match its header or index, or has a column that
-// Table cannot read. Verify caches nothing. It returns an error if it finds no data.
-//
-// If decode is not nil, it is called concurrently for each encoded image, and a file is bad if decode fails for
-// any of its images. A typical decode function calls images.Decoder.Decode.
-func Verify(path string, decode func(image []byte) error, report func(Problem)) (Verified, error) {
-	return VerifyWith(path, Options{}, decode, report)
-}
-
-// VerifyWith is like [Verify], but uses Options.Warn and the options that select files and control decoding.
+// Verify implements shards.Verify. It uses Options.Warn and the options that select files and control decoding.
 // It reads all splits and configs, unless the options select specific ones.
-func VerifyWith(path string, opts Options, decode func(image []byte) error, report func(Problem)) (sum Verified, err error) {
+func Verify(path string, opts Options, decode func(image []byte) error, report func(Problem)) (sum Verified, err error) {
 	opts = opts.withDefaults()
 	if opts.Context, err = inflight.With(opts.Context); err != nil {
 		return sum, err

@@ -53,7 +53,7 @@ func TestReleasedIndexKeepsItsRows(t *testing.T) {
 			}
 
 			problems := ""
-			sum, err := storage.VerifyWith(path, opts, nil, func(p storage.Problem) { problems += p.String() })
+			sum, err := storage.Verify(path, opts, nil, func(p storage.Problem) { problems += p.String() })
 			if err != nil || (sum.Bad > 0) != (c.problem != "") || !strings.Contains(problems, c.problem) {
 				t.Errorf("Verify returned %+v and %v, and reported %q; want %q", sum, err, problems, c.problem)
 			}
@@ -65,7 +65,7 @@ func TestReleasedIndexKeepsItsRows(t *testing.T) {
 // nested.index. In the other two, it mistook a class or a sample's name for the split.
 func TestVerifyRechecksReleasedIndexesOfImages(t *testing.T) {
 	for name, isWrong := range map[string]bool{"nested": false, "vehicles": true, "names": true} {
-		sum, err := storage.VerifyWith("testdata/v0.12.0/"+name+".index", storage.Options{Warn: func(string) {}}, nil, func(storage.Problem) {})
+		sum, err := storage.Verify("testdata/v0.12.0/"+name+".index", storage.Options{Warn: func(string) {}}, nil, func(storage.Problem) {})
 		if err != nil || (sum.Bad > 0) != isWrong {
 			t.Errorf("%s: Verify returned %+v and %v; want a bad file: %t", name, sum, err, isWrong)
 		}

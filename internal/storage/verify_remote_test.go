@@ -23,7 +23,7 @@ import (
 func verifyAndNameBadFiles(t *testing.T, url string) (storage.Verified, []string) {
 	t.Helper()
 	var bad []string
-	v, err := storage.Verify(url, nil, func(p storage.Problem) { bad = append(bad, path.Base(p.File)) })
+	v, err := storage.Verify(url, storage.Options{}, nil, func(p storage.Problem) { bad = append(bad, path.Base(p.File)) })
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -14,9 +14,7 @@ import (
 	"github.com/shardfeed/shardfeed/internal/storage/source"
 )
 
-// Version returns a hash of the files' absolute names, sizes and versions, and of the options
-// that determine the rows. It is the same in all processes on a machine, so it can serve as a cache key for
-// results computed from the rows. It may change even if the rows do not.
+// Version implements shards.Table.Version.
 func (t *Table) Version() string { return t.version }
 
 // Snapshot returns a record of the files found at the table's path, for use as Options.Snapshot. It uses 8 bytes per

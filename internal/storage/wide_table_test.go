@@ -97,7 +97,7 @@ func TestPackedShardsMatchPlainShards(t *testing.T) {
 		if nulls { // Verify is checked only for shards without nulls
 			continue
 		}
-		if v, err := storage.Verify(packed, nil, func(p storage.Problem) { t.Error(p) }); err != nil || v.Rows != want.rows {
+		if v, err := storage.Verify(packed, storage.Options{}, nil, func(p storage.Problem) { t.Error(p) }); err != nil || v.Rows != want.rows {
 			t.Errorf("Verify found %+v, %v", v, err)
 		}
 	}

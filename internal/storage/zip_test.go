@@ -188,7 +188,7 @@ func TestReleasedIndexOfZipKeepsItsRows(t *testing.T) {
 	}
 	var problems []error
 	report := func(p storage.Problem) { problems = append(problems, p.Err) }
-	_, err := storage.VerifyWith("testdata/v0.12.0/zip.index", quietOptions(t, storage.Options{}), nil, report)
+	_, err := storage.Verify("testdata/v0.12.0/zip.index", quietOptions(t, storage.Options{}), nil, report)
 	if err != nil || !strings.Contains(fmt.Sprint(problems), "built again") {
 		t.Errorf("verification: got %v, %v; want the advice to build the index again", problems, err)
 	}

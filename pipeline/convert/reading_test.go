@@ -15,6 +15,9 @@ import (
 	"github.com/apache/arrow/go/v15/arrow/memory"
 
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/base/mirror"
+	"github.com/shardfeed/shardfeed/internal/handle"
+	"github.com/shardfeed/shardfeed/internal/storage"
 	"github.com/shardfeed/shardfeed/internal/testsupport/needs"
 	"github.com/shardfeed/shardfeed/shards"
 )
@@ -72,11 +75,19 @@ func must(t *testing.T, err error) {
 
 func openTable(t *testing.T, path string, opts shards.Options) *shards.Table {
 	t.Helper()
-	table, err := shards.Open(path, opts)
+	return openStorage(t, path, mirror.To[storage.Options](opts))
+}
+
+// openStorage is openTable with the options that only the command can set.
+func openStorage(t *testing.T, path string, opts storage.Options) *shards.Table {
+	t.Helper()
+	table, err := storage.Open(path, opts)
 	must(t, err)
 	t.Cleanup(func() { table.Close() })
-	return table
+	return handle.WithTable(new(shards.Table), table)
 }
+
+func storageOf(table *shards.Table) *storage.Table { return handle.MustTable[*storage.Table](table) }
 
 // formatBatch reads a fixed batch from table, and formats the schema and the batch as a string for comparison.
 func formatBatch(t *testing.T, table *shards.Table) string {
@@ -84,7 +95,7 @@ func formatBatch(t *testing.T, table *shards.Table) string {
 	b, err := table.Read(t.Context(), batch.Step{Samples: []int{11, 5, 6, 0}})
 	must(t, err)
 	defer b.Release()
-	text := fmt.Sprintln(table.Columns(), table.Paths(), b.Nulls)
+	text := fmt.Sprintln(table.Columns(), storageOf(table).Paths(), b.Nulls)
 	for _, f := range b.Layout.Fields() {
 		c := b.Column(f.Name)
 		text += fmt.Sprintln(f, c.Offsets, c.Data[:min(len(c.Data), 400)])
@@ -101,7 +112,7 @@ func TestConvertedBatchesMatchSource(t *testing.T) {
 	_, err = shards.WriteIndex(dir, index, shards.IndexOptions{})
 	must(t, err)
 	both := []string{"ids", "meta.ids"}
-	for name, opts := range map[string]shards.Options{
+	for name, opts := range map[string]storage.Options{
 		"lists":        {Nulls: true, Lists: []string{"*"}},
 		"pad":          {Nulls: true, Pad: map[string]float64{"ids": 0, "meta.ids": 9, "mask": 4}},
 		"max length":   {Fill: map[string]float64{"price": -1}, MaxLength: 1},
@@ -111,9 +122,9 @@ func TestConvertedBatchesMatchSource(t *testing.T) {
 		"matrix":       {Columns: []string{"x", "at"}, Matrices: map[string][]string{"x": {"n", "price"}}, Fill: map[string]float64{"price": 3, "n": 0}},
 		"whole fields": {Columns: []string{"meta.names", "meta.ids", "tags", "price"}, Whole: true, Nulls: true},
 	} {
-		want := formatBatch(t, openTable(t, source, opts))
+		want := formatBatch(t, openStorage(t, source, opts))
 		for _, path := range []string{dir, url, index} {
-			table := openTable(t, path, opts)
+			table := openStorage(t, path, opts)
 			if got := formatBatch(t, table); got != want {
 				t.Errorf("%s: %s has\n%s\nwant\n%s", name, path, got, want)
 			}
@@ -173,11 +184,11 @@ func TestOnlyDecodedColumnsAreCached(t *testing.T) {
 	must(t, table.Verify(t.Context()))
 	tags, err := table.Lengths("tags")
 	must(t, err)
-	masks, err := table.LengthsIn(t.Context(), "mask", 3, 6)
+	masks, err := storageOf(table).LengthsIn(t.Context(), "mask", 3, 6)
 	must(t, err)
-	units, err := table.TimeUnits()
+	units, err := storageOf(table).TimeUnits()
 	must(t, err)
-	file, row, err := table.Locate(6)
+	file, row, err := storageOf(table).Locate(6)
 	must(t, err)
 	got := fmt.Sprint(tags[9:11], masks, units, table.Nulls(), table.Null(2, 5), " ", filepath.Base(file), " ", row)
 	if want := "[9 10] [1 2 3] map[at:1ms] [0 0 1 0 0 0 0 0 0] true part-00001.arrow 2"; got != want {

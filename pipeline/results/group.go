@@ -7,7 +7,7 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/shardfeed/shardfeed/pipeline"
+	"github.com/shardfeed/shardfeed/internal/engine"
 	"github.com/shardfeed/shardfeed/sampler"
 )
 
@@ -83,7 +83,7 @@ func shareError(ctx context.Context, group Group, err error) error {
 
 // checkRanksAgree returns an error unless all ranks use the same input and sampling order; otherwise they could
 // process the same rows. totalSteps is the maximum step count over all ranks.
-func checkRanksAgree(ctx context.Context, group Group, data *pipeline.Pipeline, in *inputFingerprint) (totalSteps int, err error) {
+func checkRanksAgree(ctx context.Context, group Group, data *engine.Pipeline, in *inputFingerprint) (totalSteps int, err error) {
 	type settings struct {
 		Listing, Contents, Fingerprint, Options string
 		Cursor                                  sampler.Cursor // contains the order, the seed and the global batch size

@@ -9,13 +9,13 @@ import (
 	"slices"
 
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/engine"
 	"github.com/shardfeed/shardfeed/internal/engine/filesum"
 	"github.com/shardfeed/shardfeed/internal/files/resultdir"
 	"github.com/shardfeed/shardfeed/internal/files/slashpath"
 	"github.com/shardfeed/shardfeed/internal/rows/fingerprint"
-	"github.com/shardfeed/shardfeed/pipeline"
+	"github.com/shardfeed/shardfeed/internal/storage"
 	"github.com/shardfeed/shardfeed/sampler"
-	"github.com/shardfeed/shardfeed/shards"
 )
 
 // maxChecksumBytes limits how much a job reads to compute inputFingerprint.Contents, which delays its start. Tests
@@ -37,20 +37,20 @@ type inputFingerprint struct {
 	// Options covers the reading options. Releases before v0.13.0 don't store it.
 	Options string `json:"options,omitempty"`
 
-	files  []shards.OriginFile
-	tables []*shards.Table
+	files  []storage.OriginFile
+	tables []*storage.Table
 }
 
 // newInputFingerprint identifies the input that the pipeline has opened. It returns an error if the files on disk are
 // no longer that input. Only rank 0 stores the fingerprint, so the other ranks omit the Stamp.
-func newInputFingerprint(ctx context.Context, data *pipeline.Pipeline, fingerprint string) (in *inputFingerprint, err error) {
+func newInputFingerprint(ctx context.Context, data *engine.Pipeline, fingerprint string) (in *inputFingerprint, err error) {
 	in = &inputFingerprint{Fingerprint: filesum.Hash(fingerprint, data.Config().Select), tables: data.Tables()}
 	for _, table := range in.tables {
 		in.files = append(in.files, table.Origin().Files...)
 	}
 	in.Listing, in.Options = filesum.HashListing(in.files), hashReadingOptions(data)
 	if data.Config().Rank == 0 {
-		if in.Stamp, err = (shards.Origin{Files: in.files}).Stamp(); err != nil {
+		if in.Stamp, err = (storage.Origin{Files: in.files}).Stamp(); err != nil {
 			return nil, err
 		}
 	}
@@ -64,7 +64,7 @@ func newInputFingerprint(ctx context.Context, data *pipeline.Pipeline, fingerpri
 
 // hashContents returns a hash of the local files' bytes, or "" if they are too large or one is unreadable. An
 // unreadable file may be just a bad row, so reporting it is left to the pipeline.
-func hashContents(ctx context.Context, files []shards.OriginFile) string {
+func hashContents(ctx context.Context, files []storage.OriginFile) string {
 	if filesum.HashCost(files) > maxChecksumBytes {
 		return ""
 	}
@@ -153,11 +153,11 @@ func (in *inputFingerprint) describeChange(saved inputFingerprint) string {
 	return ""
 }
 
-func isCorrected(t *shards.Table) bool { return t.Traits().Corrections != nil }
+func isCorrected(t *storage.Table) bool { return t.Traits().Corrections != nil }
 
 // cursorAfter returns the position of data after the given step. It omits the pipeline's fingerprint of the files,
 // because inputFingerprint covers all their contents.
-func cursorAfter(data *pipeline.Pipeline, step int) sampler.Cursor {
+func cursorAfter(data *engine.Pipeline, step int) sampler.Cursor {
 	c := data.Cursor(batch.Step{Index: step})
 	c.Order = fingerprint.Trim(c.Order)
 	return c

@@ -7,8 +7,8 @@ import (
 
 	"github.com/shardfeed/shardfeed/internal/base/lazy"
 	"github.com/shardfeed/shardfeed/internal/encoding/stabletext"
+	"github.com/shardfeed/shardfeed/internal/engine"
 	"github.com/shardfeed/shardfeed/internal/engine/filesum"
-	"github.com/shardfeed/shardfeed/pipeline"
 )
 
 // lenientOptions matches the Options of a shards.Origin that only decide whether something is an error. A job may
@@ -16,7 +16,7 @@ import (
 var lenientOptions = lazy.Regexp(` Loose(Fill|Pad)=true| SkipBad=\d+$`)
 
 // hashReadingOptions hashes the options that affect the contents of data's rows.
-func hashReadingOptions(data *pipeline.Pipeline) string {
+func hashReadingOptions(data *engine.Pipeline) string {
 	var tableOptions []string
 	for _, table := range data.Tables() {
 		tableOptions = append(tableOptions, strings.TrimSpace(lenientOptions().ReplaceAllString(" "+table.Origin().Options, "")))

@@ -18,6 +18,8 @@ import (
 	"time"
 
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/engine"
+	"github.com/shardfeed/shardfeed/internal/handle"
 	"github.com/shardfeed/shardfeed/internal/rows/fingerprint"
 	"github.com/shardfeed/shardfeed/pipeline"
 	"github.com/shardfeed/shardfeed/sampler"
@@ -58,7 +60,7 @@ func Write[T any](ctx context.Context, dir string, data *pipeline.Pipeline, cfg 
 		cfg.Group = singleRank{}
 	}
 	cfg.Interval = cmp.Or(cfg.Interval, time.Second)
-	j := &job{Config: cfg, dir: dir, data: data, process: encodeResults(process)}
+	j := &job{Config: cfg, dir: dir, data: handle.MustEngine[*engine.Pipeline](data), process: encodeResults(process)}
 	defer j.unlock() // after a panic
 	err := j.run(ctx)
 	if shared, isShared := err.(sharedError); isShared {
@@ -76,7 +78,7 @@ func Write[T any](ctx context.Context, dir string, data *pipeline.Pipeline, cfg 
 type job struct {
 	Config
 	dir        string
-	data       *pipeline.Pipeline
+	data       *engine.Pipeline
 	process    func(context.Context, *batch.Batch) ([]byte, error) // returns a batch's results as JSON lines
 	input      *inputFingerprint
 	out        *directory // nil except on rank 0

@@ -8,8 +8,8 @@ import (
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/base/fault"
+	"github.com/shardfeed/shardfeed/internal/engine"
 	"github.com/shardfeed/shardfeed/loader"
-	"github.com/shardfeed/shardfeed/pipeline"
 	"github.com/shardfeed/shardfeed/sampler"
 )
 
@@ -19,7 +19,7 @@ var errReplacesRows = errors.New("the pipeline replaces bad rows with other rows
 	"set Config.DropBad together with Options.SkipBad")
 
 // checkPipeline returns an error unless the ranks of group together read each row of data exactly once.
-func checkPipeline(data *pipeline.Pipeline, group Group) error {
+func checkPipeline(data *engine.Pipeline, group Group) error {
 	cfg := data.Config()
 	world := max(1, cfg.World)
 	switch {
@@ -43,7 +43,7 @@ func checkPipeline(data *pipeline.Pipeline, group Group) error {
 
 // readWithoutPadding yields the batches of the first epoch from firstStep on. The padding rows are removed before
 // they are read, because a Transform may reorder the rows in a way that makes them impossible to find afterwards.
-func readWithoutPadding(ctx context.Context, data *pipeline.Pipeline, firstStep int) iter.Seq2[*batch.Batch, error] {
+func readWithoutPadding(ctx context.Context, data *engine.Pipeline, firstStep int) iter.Seq2[*batch.Batch, error] {
 	if !hasPadding(data) {
 		return data.Epoch(ctx, 0, firstStep)
 	}
@@ -55,7 +55,7 @@ func readWithoutPadding(ctx context.Context, data *pipeline.Pipeline, firstStep 
 }
 
 // hasPadding reports whether this rank's first epoch contains padding rows, which are always at its end.
-func hasPadding(data *pipeline.Pipeline) bool {
+func hasPadding(data *engine.Pipeline) bool {
 	for last := range data.Plan().Epoch(0, data.Steps()-1) {
 		return last.Padded > 0
 	}

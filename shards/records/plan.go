@@ -86,7 +86,7 @@ func (e *planEntry) buildPlan(record arrow.Record, b *batch.Batch, opts shards.O
 			p.sources = append(p.sources, i)
 		}
 	}
-	selection := schema.Selection{Fill: opts.Fill, FillText: opts.FillText, LooseFill: opts.LooseFill}
+	selection := schema.Selection{Fill: opts.Fill, FillText: opts.FillText}
 	changesLists := opts.MaxLength > 0 || len(opts.Pad)+len(opts.Lists)+len(opts.Optional) > 0
 	ok := flattener.Read(record, p.sources, func(_ int, c *format.Column) bool {
 		if c.Kind == "" { // Arrow's null type

@@ -21,6 +21,10 @@ import (
 	"github.com/apache/arrow/go/v15/arrow/memory"
 
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/base/mirror"
+	"github.com/shardfeed/shardfeed/internal/handle"
+	"github.com/shardfeed/shardfeed/internal/storage"
+	"github.com/shardfeed/shardfeed/internal/storage/format"
 	arrowfile "github.com/shardfeed/shardfeed/internal/storage/format/arrow"
 	"github.com/shardfeed/shardfeed/internal/storage/mapped"
 	"github.com/shardfeed/shardfeed/shards"
@@ -42,7 +46,7 @@ func Open(records []arrow.Record, opts shards.Options) (*shards.Table, error) {
 	if err != nil {
 		return nil, fmt.Errorf("records: %w", err)
 	}
-	return shards.OpenPart(part, opts)
+	return openPart(part, opts)
 }
 
 // OpenIPC is like [Open] for the rows of an Arrow IPC stream. Every version of Arrow writes that format, so use it for
@@ -56,7 +60,7 @@ func OpenIPC(r io.Reader, opts shards.Options) (*shards.Table, error) {
 	if err != nil {
 		return nil, fmt.Errorf("records: failed to read the IPC stream: %w", err)
 	}
-	return shards.OpenPart(part, opts)
+	return openPart(part, opts)
 }
 
 // ToBatch converts a record to a batch whose samples are numbered from 0. The caller must release the batch. To convert
@@ -135,4 +139,13 @@ func FromBatch(b *batch.Batch, alloc memory.Allocator) (arrow.Record, error) {
 		return nil, fmt.Errorf("records: %w", err)
 	}
 	return all.NewSlice(0, int64(b.Rows())), nil
+}
+
+// openPart decodes part into a table in memory.
+func openPart(part format.Part, opts shards.Options) (*shards.Table, error) {
+	table, err := storage.OpenPart(part, mirror.To[storage.Options](opts))
+	if err != nil {
+		return nil, err
+	}
+	return handle.WithTable(new(shards.Table), table), nil
 }

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/handle"
 	"github.com/shardfeed/shardfeed/loader"
 	"github.com/shardfeed/shardfeed/pinned"
 )
@@ -28,7 +29,7 @@ func (t *training) newBatchSource(plan loader.Plan, data Data, fetch loader.Fetc
 		t.closers = append(t.closers, feeder.Close)
 		source = feeder.Epochs
 	}
-	if p, ok := data.(interface{ AddStats(loader.Stats) }); ok {
+	if p, ok := handle.EngineOf(data); ok {
 		source = withStats(source, batches.Stats, p.AddStats)
 	}
 	return source
@@ -41,7 +42,7 @@ func loaderConfig(data Data) loader.Config {
 		return loader.Config{}
 	}
 	fixed := p.Prefetch()
-	if paced, ok := data.(interface{ LoaderConfig() loader.Config }); ok {
+	if paced, ok := handle.EngineOf(data); ok {
 		cfg := paced.LoaderConfig()
 		// A type that embeds the pipeline may override Prefetch, in which case its settings take precedence.
 		if cfg.Workers == fixed.Workers && cmp.Or(cfg.Prefetch, cfg.MinPrefetch) == fixed.Prefetch {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 
+	"github.com/shardfeed/shardfeed/internal/handle"
 	"github.com/shardfeed/shardfeed/internal/rows/fingerprint"
 	"github.com/shardfeed/shardfeed/internal/rows/traits"
 	"github.com/shardfeed/shardfeed/trainer"
@@ -11,7 +12,7 @@ import (
 
 // tableTraits returns the traits of data if it is a shards.Table, and otherwise the zero value.
 func tableTraits(data Data) traits.Traits {
-	table, ok := data.(interface{ Traits() traits.Traits })
+	table, ok := handle.TableOf(data)
 	if _, isPipeline := data.(pipeline); !ok || isPipeline {
 		return traits.Traits{}
 	}

@@ -4,25 +4,19 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/shardfeed/shardfeed/loader"
+	"github.com/shardfeed/shardfeed/internal/handle"
 	"github.com/shardfeed/shardfeed/sampler"
 	"github.com/shardfeed/shardfeed/trainer"
 )
 
-// pipeline is the subset of pipeline.Pipeline's methods that Train uses. Using an interface also supports types that
-// embed a Pipeline, and avoids linking the file format readers into programs that do not need them.
-type pipeline interface {
-	Len() int
-	Sampler() sampler.Distributed
-	Plan() loader.Plan
-	Steps() int
-	Prefetch() loader.Config
-}
+// pipeline has the methods of pipeline.Pipeline that a type which embeds one may override. Train gets the other methods
+// from handle.EngineOf. Neither links the file format readers into programs that do not need them.
+type pipeline = handle.Pipeline
 
 // dropsLast reports whether data is a pipeline with Config.DropLast set. It tries the DropsLast method first, because
 // comparing step counts is inconclusive on a rank that has no samples in the last step.
 func dropsLast(data any) bool {
-	if p, ok := data.(interface{ DropsLast() bool }); ok && p.DropsLast() {
+	if p, ok := handle.EngineOf(data); ok && p.DropsLast() {
 		return true
 	}
 	p, ok := data.(pipeline)
@@ -55,7 +49,7 @@ func (r *Run) applyPipelineSettings(g trainer.Group) error {
 		r.DropLast = true
 		return nil
 	}
-	truncatesStream := r.DropLast && hasStreams(p) && !p.(streamPipeline).Endless()
+	truncatesStream := r.DropLast && hasStreams(p) && !isEndless(p)
 	if truncatesStream && epochSteps(order, true) < order.Steps() {
 		if epochSteps(order, true) == 0 {
 			return errors.New("loop: Run.DropLast would discard the whole epoch, which is shorter than one global batch; " +

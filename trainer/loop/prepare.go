@@ -95,7 +95,7 @@ func (r *Run) checkTestData(g trainer.Group) error {
 	if r.Test == nil {
 		return nil
 	}
-	if test, ok := r.Test.(streamPipeline); ok && test.Endless() {
+	if isEndless(r.Test) {
 		return errors.New("loop: Run.Test is an endless stream, so evaluation would never finish; " +
 			"set Streaming.Length, or use pipeline.Files instead of pipeline.Stream")
 	}

@@ -5,6 +5,7 @@ import (
 	"iter"
 
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/handle"
 	"github.com/shardfeed/shardfeed/internal/rows/accumulation"
 	"github.com/shardfeed/shardfeed/internal/rows/fingerprint"
 	"github.com/shardfeed/shardfeed/loader"
@@ -21,17 +22,10 @@ func epochSteps(order sampler.Distributed, dropLast bool) int {
 	return plan.Steps()
 }
 
-// pipelinePlan is the plan of a pipeline.Pipeline. Its epochs can differ in length: after files were added in the
-// middle of an epoch, that epoch finishes on the old files.
-type pipelinePlan interface {
-	SamplerAt(epoch int) sampler.Distributed
-	CursorAt(epoch, batchesDone int) sampler.Cursor
-}
-
 // planOf returns the plan of data, or false if data is not a pipeline.
-func planOf(data any) (plan pipelinePlan, ok bool) {
+func planOf(data any) (plan handle.Plan, ok bool) {
 	if p, isPipeline := data.(pipeline); isPipeline {
-		plan, ok = p.Plan().(pipelinePlan)
+		plan, ok = p.Plan().(handle.Plan)
 	}
 	return plan, ok
 }
@@ -52,7 +46,7 @@ func epochBatches(data any, order sampler.Distributed, dropLast bool, epoch int)
 // accumulationShape describes how data splits each sampler step of an epoch into batches for gradient accumulation.
 // There is one batch per step unless data is a pipeline with Config.Accumulation set.
 func accumulationShape(data any, epoch int) accumulation.Shape {
-	if p, ok := data.(streamPipeline); ok {
+	if p, ok := handle.EngineOf(data); ok {
 		if shape, _, err := accumulation.Parse(fingerprint.Trim(p.Cursor(batch.Step{Epoch: epoch, Index: -1}).Order)); err == nil {
 			return shape
 		}

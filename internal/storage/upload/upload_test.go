@@ -333,7 +333,7 @@ func TestReadersRejectUnfinishedUpload(t *testing.T) {
 		wantError(t, err, "unfinished upload")
 		_, err = storage.OpenStream(path, storage.Options{})
 		wantError(t, err, "unfinished upload")
-		_, err = storage.Verify(path, nil, nil)
+		_, err = storage.Verify(path, storage.Options{}, nil, nil)
 		wantError(t, err, "unfinished upload")
 		_, err = storage.WriteIndex(path, filepath.Join(t.TempDir(), "x.index"), storage.IndexOptions{})
 		wantError(t, err, "unfinished upload")
@@ -370,7 +370,7 @@ func TestReadersIgnoreOrphanedShards(t *testing.T) {
 	copied := s.download(t)
 	for _, path := range []string{s.url, s.url + "/*.arrow", s.url + "/*", s.url + "/index.json", copied, copied + "/*.arrow"} {
 		wantRows(t, path, 1, 2)
-		v, err := storage.VerifyWith(path, storage.Options{Warn: func(string) {}}, nil, func(p storage.Problem) { t.Error(p) })
+		v, err := storage.Verify(path, storage.Options{Warn: func(string) {}}, nil, func(p storage.Problem) { t.Error(p) })
 		if err != nil || v.Rows != 2 {
 			t.Errorf("%s: verified %+v, error %v", path, v, err)
 		}

@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/handle"
 	"github.com/shardfeed/shardfeed/loader"
 	"github.com/shardfeed/shardfeed/pinned"
 	"github.com/shardfeed/shardfeed/pipeline"
@@ -91,7 +92,7 @@ func (k *rank) source(l Launch, from sampler.Cursor) pinned.Source {
 		return k.epochByEpoch
 	case "loader":
 		k.Seek(k.epoch, k.skip)
-		return loader.New(k.Plan(), k.Read, k.LoaderConfig()).Epochs
+		return loader.New(k.Plan(), k.Read, handle.MustEngine[handle.Engine](k).LoaderConfig()).Epochs
 	case "map", "move", "map+feeder":
 		return func(ctx context.Context, first, skip, end int) iter.Seq2[*batch.Batch, error] {
 			inner := func(ctx context.Context) iter.Seq2[*batch.Batch, error] { return k.Epochs(ctx, first, skip, end) }

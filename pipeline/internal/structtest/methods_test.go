@@ -17,7 +17,9 @@ import (
 	"time"
 
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/base/mirror"
 	"github.com/shardfeed/shardfeed/internal/rows/traits"
+	"github.com/shardfeed/shardfeed/internal/storage"
 	_ "github.com/shardfeed/shardfeed/internal/testsupport/testenv"
 	"github.com/shardfeed/shardfeed/pipeline"
 	"github.com/shardfeed/shardfeed/pipeline/convert"
@@ -231,7 +233,7 @@ func TestArrowFilesAreDistinguishedFromLegacyShards(t *testing.T) {
 		files, _ := filepath.Glob(dir + "/*.arrow")
 		for _, path := range []string{dir, dir + "/*.arrow", files[0], index} {
 			checkScan(t, pipeline.Files(path, opts), defaultConfig, one[cents]{want})
-			stream, err := shards.OpenStream(path, opts)
+			stream, err := storage.OpenStream(path, mirror.To[storage.Options](opts))
 			must(t, err)
 			if isBinary := stream.Traits().Format == traits.Binary; isBinary != (dir == foreign) {
 				t.Errorf("a stream of %s has the format %q", path, stream.Traits().Format)

@@ -15,6 +15,7 @@ import (
 	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/cli"
 	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/input"
 	"github.com/shardfeed/shardfeed/internal/base/fault"
+	"github.com/shardfeed/shardfeed/internal/base/mirror"
 	"github.com/shardfeed/shardfeed/internal/engine/ordername"
 	"github.com/shardfeed/shardfeed/internal/remote/redact"
 	"github.com/shardfeed/shardfeed/pipeline"
@@ -107,13 +108,14 @@ func (o *options) runData(cmd *cobra.Command) error {
 	}
 	d := &o.data
 	cfg := d.cfg
-	cfg.Options = d.input.Options
 	cfg.Seed = o.Seed
 	cfg.Images.Width = cfg.Images.Height
 	if d.lanes > 0 {
 		cfg.Order = fmt.Sprintf("%s:%d", cfg.Order, d.lanes)
 	}
-	clearLine := cli.ShowProgress(cmd, &cfg.Options)
+	reading := d.input.Options
+	clearLine := cli.ShowProgress(cmd, &reading)
+	cfg.Options = mirror.To[shards.Options](reading)
 	opts := bench.Options{StepTime: d.stepTime}
 	opts.Progress = func(doing string) {
 		clearLine()

@@ -91,7 +91,7 @@ func verify(cmd *cobra.Command, paths []string, opts storage.Options, asJSON boo
 		cli.Warn(cmd, message)
 	}
 	for _, path := range paths {
-		v, err := storage.VerifyWith(path, opts, decode, report)
+		v, err := storage.Verify(path, opts, decode, report)
 		if err != nil { // for example, there are no shards
 			report(storage.Problem{File: redact.Path(path), Batch: -1, Err: err})
 		}
