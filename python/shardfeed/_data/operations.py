@@ -88,8 +88,7 @@ class Operation(Files):
 
     def has_draw(self) -> bool:
         """Report whether this operation or one of its inputs is weighted or mix."""
-        inputs = (part for part in self._of if isinstance(part, Operation))
-        return self._name in ("weighted", "mix") or any(part.has_draw() for part in inputs)
+        return any(isinstance(node, Operation) and node._name in ("weighted", "mix") for node in self.nodes())
 
     def changed(self, **options: object) -> Files:
         """Return a copy with the given options overridden in every source dataset."""
