@@ -125,27 +125,21 @@ def saved_marks(states: Any) -> Marks:
     return next((each for each in marks if each != Marks()), Marks())
 
 
-class NoStateError(ValueError, KeyError):
-    """The dict is not a Loader state. This is also a KeyError, since programs may catch that for missing keys."""
-
-    __str__ = ValueError.__str__  # KeyError would put the message in quotes
-
-
 def check_keys(state: Mapping[str, Any]) -> None:
-    """Raise NoStateError, with advice, if the dict is not a Loader state."""
+    """Raise ValueError, with advice, if the dict is not a Loader state."""
     if _POSITION <= state.keys():
         return
     for name, value in state.items():
         if isinstance(value, Mapping) and _POSITION <= value.keys():
-            raise NoStateError(
+            raise ValueError(
                 f"Expected a Loader state, but got a whole checkpoint. Pass checkpoint[{name!r}] instead."
             )
     if "version" in state and "position" in state:
-        raise NoStateError(
+        raise ValueError(
             "A state saved by a DataLoader cannot be loaded into a Loader. Load it into a shardfeed.DataLoader, "
             "or call set_epoch() to start this Loader at the beginning of an epoch."
         )
-    raise NoStateError(
+    raise ValueError(
         f"Expected the result of shardfeed.Loader.state_dict(), but got a dict with the keys {list(state)!s:.200}."
     )
 

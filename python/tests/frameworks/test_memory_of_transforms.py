@@ -314,7 +314,6 @@ def record_worker_id(number):
 def assert_stateful_warning(variable, warned):
     [text] = warned
     assert f"is stateful: calling it modifies the variable {variable!r}." in text
-    assert "remembers earlier rows" in text  # earlier manuals recommend filtering the warning by this phrase
     assert "This is only a problem if the output depends on that variable" in text
 
 

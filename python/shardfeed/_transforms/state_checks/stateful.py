@@ -36,10 +36,8 @@ class Finding(NamedTuple):
     def warning(self, transform_name: str) -> str:
         """Return a warning message that says that the transform is stateful. The caller appends the suggested fix."""
         subject = transform_name[:1].upper() + transform_name[1:]
-        # Released programs silence this warning by matching "remembers earlier rows", so those words must stay.
         return (
-            f"{subject} is stateful: calling it modifies the variable {self.variable!r}. It therefore "
-            "remembers earlier rows. This is only a problem if "
+            f"{subject} is stateful: calling it modifies the variable {self.variable!r}. This is only a problem if "
             "the output depends on that variable, for example when deduplicating or numbering rows."
         )
 
