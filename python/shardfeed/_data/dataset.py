@@ -419,10 +419,6 @@ class Dataset(_Base):
         """Name a row that no index refers to because weighted or mix did not draw it, or return ""."""
         return str(self._ask(methodcaller("call", {"OmittedRow": True}))) if self._has_draw() else ""
 
-    def _description_with_all_selections(self) -> str:
-        """Describe the operations as v0.12.0 did, which also listed a selection of all rows of a draw."""
-        return "; ".join(self._ask(methodcaller("call", {"AllSelections": True})))
-
     def _close_feed(self) -> None:
         feed, self._feed = self._feed, None
         if feed is not None:

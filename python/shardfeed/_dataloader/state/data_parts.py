@@ -108,8 +108,6 @@ def _compare(old: DataPart, found: _Found, is_read_in_full: bool) -> Iterator[Ch
         yield Change(f"{changed} {difference} (in {found.where}). Resume with the same files.", may_be_new_data)
     elif new.checksum == old.checksum or new.length != old.length:
         return
-    elif is_dataset and _has_selections_of_v0_12(found.value, old):
-        return
     elif is_dataset or isinstance(found.value, Subset):
         yield Change(
             f"{changed} {found.where} selects other rows, so held-out rows may be trained on. Use the same split as in "
@@ -124,10 +122,6 @@ def _compare(old: DataPart, found: _Found, is_read_in_full: bool) -> Iterator[Ch
         )
     elif found.has_all_rows:  # any other list may have nothing to do with the rows
         yield Change(f"{changed} {found.where} has different file names. Resume with the same files.", may_be_new_data)
-
-
-def _has_selections_of_v0_12(dataset: Dataset, old: DataPart) -> bool:
-    return dataset._has_draw() and old.checksum == _selection_checksum(dataset._description_with_all_selections())
 
 
 def _selection_checksum(description: str) -> int:
