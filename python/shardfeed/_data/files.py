@@ -31,8 +31,8 @@ class Files:
     is_streamed = False  # Whether these are the files of a single Stream.
     flatten = False  # The flatten argument of pack.
     is_end_to_end = False  # Whether all rows are packed with strategy="concat".
-    # Whether this is a selection from a Hugging Face dataset. Earlier releases read a copy of the selected rows, so
-    # their saved states do not mention the selection.
+    # Whether this is a selection from a Hugging Face dataset. A state that was saved over a copy of the selected rows
+    # does not mention the selection.
     was_copied = False
     timeout = 0.0  # In seconds. 0 disables the timeout.
     _snapshot: str | None = None  # Identifies the files found on first open: see Go's shards.Options.Snapshot.

@@ -16,7 +16,7 @@ if TYPE_CHECKING:
     from .._feed.calls import Caller
 
 _END = ") over "
-UNKNOWN = "files/1() over "  # matches any files; a state without a fingerprint is from v0.12.0 or earlier
+UNKNOWN = "files/1() over "  # matches any files, unlike a missing fingerprint, which is checked for corrected rows
 _PREFIX = re.compile(r"files/[0-9]+\([^()]*\) over ")
 _PROCESS = re.compile(r" process=([0-9]{1,20})")
 

@@ -6,7 +6,7 @@ from typing import Any
 from weakref import WeakKeyDictionary
 
 from .._base.warning import ResumeWarning, refuse_resume, warn
-from .lightning_cycles import first_epoch, register_fit_loop, warn_if_legacy_epochs
+from .lightning_cycles import first_epoch, register_fit_loop, warn_if_epoch_is_behind
 from .lightning_dataloader import count_pending_batches, is_managed, is_one_batch_behind
 from .lightning_gathering import merge_states, needs_gathering, gather_from_ranks
 from .protocols import LoaderLike
@@ -115,7 +115,7 @@ def _load_at_epoch_start(loop: Any, loader: LoaderLike, states: list[dict[str, A
             "sample order. Check that the Loader has the same data and arguments as when the "
             f"checkpoint was saved. Cause: {describe_cause(error)}"
         )
-    warn_if_legacy_epochs(loop, loader, states[0]["epoch"])
+    warn_if_epoch_is_behind(loop, loader, states[0]["epoch"])
     _check_truncated_epoch(loop, loader, states[0])
 
 

@@ -72,7 +72,7 @@ def on_set_training_epoch(original: Function, dataloader: object, epoch: int, *a
     if _cycles_per_epoch(loop, dataloader) > 1:
         saved_epoch, saved_batch = position.epoch_and_batch()
         first = first_epoch(loop, dataloader, {"epoch": saved_epoch, "batch": saved_batch})
-        warn_if_legacy_epochs(loop, dataloader, saved_epoch)
+        warn_if_epoch_is_behind(loop, dataloader, saved_epoch)
         if resumes_mid_epoch:
             if dataloader._own is not None:
                 original(dataloader, epoch, *args, **kwargs)
@@ -84,11 +84,10 @@ def on_set_training_epoch(original: Function, dataloader: object, epoch: int, *a
         position.move_to(epoch, len(dataloader), dataloader._reader)
 
 
-def warn_if_legacy_epochs(loop: Any, loader: LoaderLike, saved_epoch: int) -> None:
-    """Warn if the loaded state appears to use the epoch numbering of shardfeed v0.5.0.
+def warn_if_epoch_is_behind(loop: Any, loader: LoaderLike, saved_epoch: int) -> None:
+    """Warn if `saved_epoch` is lower than the total number of trained batches implies.
 
-    That release reset the Loader's epoch to Lightning's at each epoch, so `saved_epoch` is lower than the total
-    number of trained batches implies.
+    The saved run then reset the Loader's epoch to Lightning's at each epoch, instead of counting the cycles.
     """
     cycles = _cycles_per_epoch(loop, loader)
     if not loader._position.is_loaded() or cycles in (1, math.inf) or loader._sampler_epoch() is not None:
@@ -97,7 +96,6 @@ def warn_if_legacy_epochs(loop: Any, loader: LoaderLike, saved_epoch: int) -> No
     if saved_epoch < epochs * cycles + batch // len(loader):
         warn(
             "Later epochs will be shuffled differently than in the saved run, although an epoch in progress is not "
-            "affected. The checkpoint appears to be from shardfeed v0.5.0, which numbered epochs differently when the "
-            "Loaders had different lengths.",
+            "affected. The saved run did not count each cycle of the shorter Loader as an epoch, but this run does.",
             ResumeWarning,
         )

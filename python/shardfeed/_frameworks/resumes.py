@@ -103,7 +103,7 @@ class Progress(NamedTuple):
     first_orders: list[int]  # the shuffle order checksums of the run's first training iterations
     rank: int
     world_size: int
-    # Releases before v0.13.0 did not store the remaining fields, so their checkpoints prove nothing.
+    # A checkpoint may lack the remaining fields. Their defaults prove nothing about a resume.
     data: int | None = None  # Sampling.data of the last training iteration
     epoch: int | None = None  # the epoch of that iteration, if the loader or its sampler has one
     is_in_loop: bool = False  # whether that iteration was going to continue, as opposed to having ended with break

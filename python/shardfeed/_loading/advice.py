@@ -120,7 +120,7 @@ def _unsharded_sampler_warning(sampler: OwnSampler, rows: int, world_size: int) 
 
 def check_distributed_save(reader: Reader) -> bool:
     """Warn if torch.distributed.checkpoint would lose the per-rank positions of a Stream. Return True if it warned."""
-    if not reader.table.get("streams") or reader.place.world_size == 1:
+    if not reader.table["streams"] or reader.place.world_size == 1:
         return False
     warn(
         "torch.distributed.checkpoint will save only one rank's position in the Stream. Resuming will be slower, and "

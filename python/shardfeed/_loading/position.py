@@ -99,7 +99,7 @@ class Position:
     _named = False  # whether set_epoch was called
     has_skipped = False  # whether skip was called
     _marks = Marks()  # those of the loaded state
-    _predates_marks = False  # whether the loaded state is known to be from a release before v0.13.0
+    _predates_marks = False  # whether the loaded state is known to be in a format that has no marks
     _saved_epoch = 0  # the epoch of the loaded state
     _is_rollback = False  # whether the Loader was already used for training when the state was loaded
     _is_epoch_from_framework = False  # whether a framework's hook has chosen the epoch, which needs no check
@@ -115,7 +115,7 @@ class Position:
     _loads = 0  # the number of loads so far, used to detect iterators that predate a load
 
     # The epoch of a custom sampler. Both are None if the Position counts epochs itself. That happens when no sampler
-    # has set_epoch, or when a state from an older release did not record the sampler's epoch.
+    # has set_epoch, or when the loaded state does not record the sampler's epoch.
     # Each loop that runs without a new set_epoch call is a "repeat". After sampler.set_epoch(3), the second loop is
     # epoch 4 with repeat=1, while _told is still 3.
     sampler_epoch: int | None = None  # the value that the sampler last reported, which reveals its set_epoch calls

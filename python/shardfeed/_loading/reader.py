@@ -102,6 +102,8 @@ class Reader:
 
     def __setstate__(self, state: dict[str, object]) -> None:
         vars(self).update(state, lifetime=Lifetime("Loader"), thread_warning=ThreadWarning())
+        if "table" in state:
+            self.table.setdefault("streams", False)  # pickles from before Streams lack the key
 
     @property
     def timeout(self) -> float:
@@ -504,7 +506,7 @@ class Reader:
 
 def has_streams(reader: Reader) -> bool:
     """Report whether the Loader reads a Stream or a mixture of Streams."""
-    return bool(reader.table.get("streams"))  # the tables in older pickles lack the key
+    return bool(reader.table["streams"])
 
 
 def is_endless(reader: Reader) -> bool:

@@ -50,10 +50,9 @@ def resume_point(state: State, reader: Reader, world_size_may_change: bool = Fal
 def _resume_builtin_sampler(saved: State, reader: Reader) -> tuple[int, int]:
     """Ask the reader process for the epoch and batch at which a saved state resumes."""
     files = reader.source.files
-    # The "order" string ends with a description of the data, including any selection of rows. Older releases
-    # copied the rows selected from a Hugging Face dataset, and saved no description. Append the current one for them.
-    older_releases_copied = files and files.was_copied
-    if older_releases_copied and not reader.parse_order(saved["order"]).data:
+    # The "order" string ends with a description of the data, including any selection of rows. A state that was
+    # saved over a copy of the rows selected from a Hugging Face dataset has no description, so append the current one.
+    if files and files.was_copied and not reader.parse_order(saved["order"]).data:
         saved["order"] = f"{saved['order']}{reader.parse_order(reader.table['order']).data}"
     cursor = {  # Go's form of a state
         "global": saved["global_batch"],
@@ -76,8 +75,8 @@ def _resume_custom_sampler(saved: State, current: State, world_size_may_change: 
                 f"The state was saved with {name}={saved[name]!r}, but this Loader has {name}={current[name]!r}. "
                 "To resume, create the Loader with the same seed and sampler as in the saved run."
             )
-    # Older releases saved "order" without fields. Their world_size counted all processes in the device mesh, not only
-    # the data-parallel ranks, so it may differ from ours although nothing has changed.
+    # If "order" has no fields, the saved world_size may count all processes in the device mesh, not only the
+    # data-parallel ranks, so it may differ from ours although nothing has changed.
     counts_whole_mesh = info == SamplerInfo() and saved["world_size"] == global_world_size()
     world_size_changed = saved["world_size"] != current["world_size"] and not counts_whole_mesh
     is_mid_epoch = saved["batch"] > 0
@@ -110,7 +109,7 @@ def _digest_to_verify(saved: State, info: SamplerInfo | None, rank: int) -> str 
 
 
 def saved_sampler_epoch(state: State) -> int | None:
-    """Return the custom sampler's epoch in a state, or None if the state is from a release that did not save it."""
+    """Return the custom sampler's epoch in a state, or None if the state does not record it."""
     saved_epoch = sampler_info(state).epoch
     if saved_epoch is not None:
         return saved_epoch

@@ -47,7 +47,7 @@ class SamplerInfo(NamedTuple):
     """The "order" string for a custom sampler, such as "sampler epoch=2 rank=1 batch=7 indices=09af…".
 
     These fields share one string because of torch.distributed.checkpoint. It requires every state to have the same
-    keys, and it may save each key from a different rank. In states from older releases, the string is just "sampler".
+    keys, and it may save each key from a different rank. All fields are optional, so "sampler" alone is valid.
     """
 
     epoch: int | None = None  # the sampler's own epoch, if the Loader tracks it
@@ -131,9 +131,7 @@ def check_keys(state: Mapping[str, Any]) -> None:
         return
     for name, value in state.items():
         if isinstance(value, Mapping) and _POSITION <= value.keys():
-            raise ValueError(
-                f"Expected a Loader state, but got a whole checkpoint. Pass checkpoint[{name!r}] instead."
-            )
+            raise ValueError(f"Expected a Loader state, but got a whole checkpoint. Pass checkpoint[{name!r}] instead.")
     if "version" in state and "position" in state:
         raise ValueError(
             "A state saved by a DataLoader cannot be loaded into a Loader. Load it into a shardfeed.DataLoader, "

@@ -239,7 +239,7 @@ def test_v050_state_warns_that_sampler_updates_are_lost():
     expected, checkpoints = train(ScoreSampler)
     record = from_state(json.loads(checkpoints[2][1]))
     record.sampler_states = record.sampler_states._replace(latest=None)
-    with warns_once("are lost", "v0.5.0"):
+    with warns_once("are lost", "does not include the sampler's latest state"):
         got, _ = train(ScoreSampler, (3, json.dumps(to_state(record)), None))
     assert [rows for rows, _ in got[:4]] == [rows for rows, _ in expected[3:7]]
 

@@ -179,7 +179,7 @@ SCENARIOS = {
     "changed from the saved state": Scenario(
         EarlyCountingSampler, NEVER, before_load=load_sampler, before_epoch=report_score
     ),
-    "changed, with a state of v0.5.0": Scenario(SetEpochOnlySampler, NEVER, is_old=True),
+    "changed, with only a checksum": Scenario(SetEpochOnlySampler, NEVER, is_old=True),
     "another rank's, and changed": Scenario(SetEpochOnlySampler, NEVER, rank=1, warning="saved by rank 0 of 2"),
     "another rank's, with a hidden epoch": Scenario(
         EarlyCountingSampler,
@@ -316,7 +316,7 @@ def state_after_one_batch(sampler, learns=False):
     return loader.state_dict()
 
 
-@pytest.mark.filterwarnings("ignore:.*v0.5.0")
+@pytest.mark.filterwarnings("ignore:.*(checkpoint lacks the training loop|does not include the sampler)")
 @pytest.mark.parametrize(
     "kind, is_old, expected",
     [

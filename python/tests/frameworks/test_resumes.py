@@ -87,4 +87,4 @@ def test_legacy_checkpoint_keeps_its_epoch_and_warns(tmp_path):
     torch.save(checkpoint, tmp_path / "step=11.ckpt")
     got, said = fit(tmp_path, 11)
     assert [short for _, short in got[:3]] == expected_batches(6, [2, 3])[1:4]
-    assert len(said) == 1 and "v0.5.0" in said[0]
+    assert len(said) == 1 and "did not count each cycle" in said[0]

@@ -92,7 +92,7 @@ def find_changes(saved: Mapping[str, DataPart], dataset: UserDataset, samples_al
 
 
 def find_correction(dataset: UserDataset) -> str:
-    """Say why v0.12.0 or earlier read different rows or labels from a shardfeed.Dataset in `dataset`, or return ""."""
+    """Say why a state without fingerprints means other rows or labels of a shardfeed.Dataset in `dataset`, if so."""
     datasets = (found.value for found in _find_parts(dataset) if isinstance(found.value, Dataset))
     return next(filter(None, (each._fingerprint_mismatch("") for each in datasets)), "")
 

@@ -1,8 +1,7 @@
 """Checksums of batches, indices and Datasets. Saved states and seeds depend on these values, so they must not change.
 
 The low 32 bits of a checksum ignore the values of tensors on a GPU, and seeds use only these bits. full_fingerprint
-puts those values into the higher bits. States from earlier releases lack the higher bits, so compare with
-checksums_match.
+puts those values into the higher bits. A saved checksum may lack the higher bits, so compare with checksums_match.
 
 _writing/fingerprint.py lists the package's other hashers.
 """

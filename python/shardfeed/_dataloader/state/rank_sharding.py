@@ -35,7 +35,7 @@ from typing import Any
 from torch.utils.data import BatchSampler, DistributedSampler
 
 from .fingerprint import checksums_match, extend_checksum, full_fingerprint
-from .record import Progress, Record, Share
+from .record import UNRECORDED_SHARE, Progress, Record, Share
 from .sampler_stack import SamplerStack
 
 # Known implementations of __iter__, each named by its top-level package and its class.
@@ -129,12 +129,11 @@ def saved_share(saved: Record, record: Record) -> Share | None:
     `saved` is from the checkpoint, and `record` describes the current iteration.
     """
     old, new = saved.share, record.share
-    assert new is not None
-    if old is None and saved.world_size != record.world_size:
-        # v0.4.0 and earlier did not save the share. Assume the same kind of sharding; the checksum will verify it.
+    if old == UNRECORDED_SHARE:
+        if saved.world_size == record.world_size:
+            return None
+        # Assume the same kind of sharding. The checksum will verify it.
         old = new._replace(rank=saved.rank, ranks=saved.world_size)
-    if old is None:  # an old checkpoint, with the same world size
-        return None
     if "unknown" in (old.kind, new.kind):
         return None
     if old.kind == "all" and new.kind == "all":  # neither run is sharded
@@ -149,7 +148,7 @@ def rescale_position(saved: Record, record: Record) -> Record | None:
     Return None if the size is unchanged, or if the position cannot be converted.
     """
     old, new = saved.share, record.share
-    if old is None or new is None or saved.over:  # a finished epoch needs no conversion
+    if saved.over:  # a finished epoch needs no conversion
         return None
     both_shard_rows = old.kind == "rows" and new.kind == "rows"
     if not both_shard_rows or old.global_batch == new.global_batch:
@@ -187,8 +186,7 @@ class Order:
         samplers.restore(saved.first or saved.start)  # the generator states from before the first next()
 
         # Keep enough rows for the saved batches and one more step, with either the old or the new global batch size.
-        old_share = saved.share or share  # older versions did not save the share
-        global_batch = max(share.global_batch, old_share.global_batch)
+        global_batch = max(share.global_batch, saved.share.global_batch)
         rows = islice(chain.from_iterable(batches), (saved.drawn + 1) * global_batch)
         # An int32 array takes much less memory than a list.
         fits_int32 = has_known_iter(sampler, _YIELDING_INTEGERS) and (self._total_rows or 0) < 2**31

@@ -18,7 +18,7 @@ from __future__ import annotations
 import base64
 import zlib
 from collections.abc import Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Any, NamedTuple
 
 from ..._random.states import States
@@ -76,13 +76,16 @@ class Share(NamedTuple):
     """How a sampler shards the global sampling order for one rank. See rank_sharding.py."""
 
     # The unit that is distributed round-robin: "rows", "batches", or "parts" of each batch. The value is "all" for a
-    # single rank without sharding, and "unknown" for any other sampler.
+    # single rank without sharding, "unknown" for any other sampler, and "unrecorded" in UNRECORDED_SHARE.
     kind: str
     rank: int = 0  # the sampler's rank, which may differ from the global rank
     ranks: int = 1  # the number of ranks among which the sampler divides the rows
     global_batch: int = 0  # the rows per step, summed over those ranks
     drop_last: bool = False  # the batch sampler's drop_last
     pads: bool = True  # whether rows are repeated so that all ranks have the same number
+
+
+UNRECORDED_SHARE = Share("unrecorded")  # of a checkpoint that stores neither its sharding nor in_order
 
 
 class SamplerStates(NamedTuple):
@@ -96,7 +99,7 @@ class SamplerStates(NamedTuple):
     first: list[str | None] | None = None  # the states before the first next(), or None if they equal `start`
     now: int | None = None  # the stored name of checkpoint_checksum
     is_loaded: bool = False  # whether `start` is a mid-epoch state from torchdata, which every replay must load
-    latest: list[str | None] | None = None  # the states when the record was saved; v0.5.0 did not store them
+    latest: list[str | None] | None = None  # the states when the record was saved, or None if they are unknown
 
     @property
     def fresh_checksum(self) -> int:
@@ -170,8 +173,8 @@ class Record:
     # The three numbers from which batch_seeds.py derives the batches' seeds: a seed of torch, a number that identifies
     # the epoch, and a count of the immediately preceding iterations with that epoch.
     key: tuple[int, int, int] | None = None
-    seed_history: SeedHistory | None = None  # corrections to `key`; v0.12.0 and earlier did not store this
-    share: Share | None = None  # how the sampler shards the rows; v0.4.0 and earlier did not store this
+    seed_history: SeedHistory | None = None  # corrections to `key`
+    share: Share = UNRECORDED_SHARE  # how the sampler shards the rows
     in_order: bool = True  # whether the loader yields its batches in the sampler's order
     sampler_states: SamplerStates | None = None  # None if no sampler has a state_dict
     first_checksum: int | None = None  # a checksum of the first batch
@@ -209,11 +212,16 @@ class Record:
         latest = None if self.sampler_states is None else self.sampler_states.latest
         return latest if latest and any(latest) else []
 
+    @property
+    def lacks_latest_states(self) -> bool:
+        """Whether this checkpoint has the samplers' starting states, but only a checksum of their latest ones."""
+        return self.sampler_states is not None and self.sampler_states.latest is None and self.has_sampler_states
+
     def has_same_rank(self, saved: Record) -> bool:
         """Report whether both records have the same rank and world size, in the process group and in the sampler."""
         if saved.rank != self.rank or saved.world_size != self.world_size:
             return False
-        if saved.share is None or self.share is None:  # the samplers cannot be compared
+        if UNRECORDED_SHARE in (saved.share, self.share):  # the samplers cannot be compared
             return True
         return saved.share.rank == self.share.rank and saved.share.ranks == self.share.ranks
 
@@ -254,6 +262,8 @@ def to_state(record: Record | NoPosition | None) -> dict[str, Any]:
 
     The record is a single value, because torch.distributed.checkpoint may take each key from a different rank.
     """
+    if isinstance(record, Record) and record.share == UNRECORDED_SHARE:  # a loaded state that is saved again
+        record = replace(record, share=None)  # type: ignore[arg-type]
     text = typed_json.dumps(None if record == NoPosition() else record, _CLASSES)
     return {"version": _VERSION, "position": base64.b64encode(zlib.compress(text.encode(), 1)).decode()}
 
@@ -281,7 +291,22 @@ def from_state(state: Mapping[str, Any], rank: int = 0) -> Record | NoPosition:
             raise ValueError("the 'position' entry of the state_dict is incomplete or has the wrong type")
     except (ValueError, TypeError, KeyError, zlib.error) as error:
         raise ValueError(f"The saved state is corrupt ({error}). Load an earlier checkpoint.") from None
-    return record
+    return _migrate(record)
+
+
+def _migrate(record: Record) -> Record:
+    """Convert a decoded record of any release to the current form.
+
+    A field that a release did not store has its default. Where the missing value cannot be derived, the default says
+    that it is unknown:
+
+        Field                   Last release without it   Default
+        share, in_order         v0.4.0                    UNRECORDED_SHARE, which is stored as None
+        sampler_states.latest   v0.5.0                    None: see lacks_latest_states
+        data_parts              v0.12.0                   None
+        seed_history            v0.12.0                   None, which means no corrections
+    """
+    return replace(record, share=record.share or UNRECORDED_SHARE)
 
 
 def _record_for_rank(position: str, rank: int) -> str:

@@ -133,7 +133,7 @@ class SamplerStack:
         return list(by_id.values())
 
     def track_generators_of(self, start: Snapshot) -> None:
-        """Ignore CUDA generators if the saved snapshot `start` lacks their states, as in earlier releases.
+        """Ignore CUDA generators if the saved snapshot `start` lacks their states.
 
         Resuming must then advance them from the states that the program set. Rewinding them would change the rows.
         """

@@ -101,7 +101,7 @@ def checksum_at_saved_epoch(samplers: SamplerStack, saved: Record) -> int | None
         samplers.set_epoch(saved.now.epoch)
         states = serialize(samplers)
     if None in (saved.sampler_states.latest or saved.sampler_states.start):
-        # Earlier releases stored None for a state with CUDA tensors.
+        # The checkpoint may have None in place of a state with CUDA tensors.
         states = [None if typed_json.has_cuda_tensor(state or "") else state for state in states]
     return checksum(states)
 

@@ -24,7 +24,7 @@ from ..state import data_parts
 from ..state.dataset_state import DatasetState
 from ..state.fingerprint import LOW_BITS, checksums_match, dataset_checksum
 from ..state.rank_sharding import Order, has_only_known_samplers
-from ..state.record import Mark, Record, Share
+from ..state.record import UNRECORDED_SHARE, Mark, Record, Share
 from ..state.sampler_stack import SamplerStack
 from ..state.sampler_states import checksum, pickled_checksum
 from .loaded_state import AtLoad
@@ -37,9 +37,8 @@ _CUDA_ADVICE = (
     'torch.Generator("cuda") that is an attribute of the sampler or IterableDataset.'
 )
 _GPU_VALUES_UNSAVED = (
-    "The resumed rows cannot be verified, because the indices or batches are on the GPU, and the state is from an "
-    "earlier release that did not record their values. If they are shuffled on the GPU, rows may be repeated or lost "
-    "in this epoch."
+    "The resumed rows cannot be verified, because the indices or batches are on the GPU, and the saved state does not "
+    "record their values. If they are shuffled on the GPU, rows may be repeated or lost in this epoch."
 )
 _GPU_VALUES_DIFFER = (
     "The IterableDataset's batches on the GPU have different values than in the saved run. Unless only their "
@@ -75,9 +74,9 @@ def check_data(saved: Record, record: Record, samplers: SamplerStack, at_load: A
     may also have a new split, if the program evidently chooses one for each epoch.
     """
     if saved.data_parts is None and not saved.iterable:
-        _check_earlier_release(saved, samplers.dataset, starts_next_epoch)
+        _check_without_data_parts(saved, samplers.dataset, starts_next_epoch)
     # Each rank may have its own files or Subset, and a different world size then divides them differently.
-    is_sharded = any(share is not None and share.ranks > 1 for share in (saved.share, record.share))
+    is_sharded = saved.share.ranks > 1 or record.share.ranks > 1
     is_comparable = saved.rank == record.rank and (saved.world_size == record.world_size or is_sharded)
     if not saved.data_parts or not is_comparable:
         return
@@ -93,8 +92,8 @@ def check_data(saved: Record, record: Record, samplers: SamplerStack, at_load: A
         refuse_resume(changes[0].message)
 
 
-def _check_earlier_release(saved: Record, dataset: UserDataset, starts_next_epoch: bool) -> None:
-    """Raise ValueError if the release that saved the state read different rows or labels from the same files."""
+def _check_without_data_parts(saved: Record, dataset: UserDataset, starts_next_epoch: bool) -> None:
+    """Raise ValueError if a run whose state has no data_parts read different rows or labels from the same files."""
     correction = data_parts.find_correction(dataset)
     if not correction:
         return
@@ -187,17 +186,13 @@ def sampler_mismatch(saved: Record, replayed: Record, with_other_generators: boo
         f"The sampler's first {saved.drawn} batches do not match the saved run. Resume with the same dataset, batch "
         "size, world size and sampler seed. Call set_epoch before iterating, and do not share the sampler's random "
         f"number generator with the training loop. {_SAVE_PER_RANK} A sampler that counts epochs internally must "
-        f"implement state_dict and load_state_dict using built-in types.{legacy_checkpoint_hint(saved)}{cuda_advice}"
+        f"implement state_dict and load_state_dict using built-in types.{missing_states_hint(saved)}{cuda_advice}"
     )
 
 
-def legacy_checkpoint_hint(saved: Record) -> str:
-    """Return a note for error messages if the checkpoint has incomplete sampler states from v0.5.0, or else ""."""
-    states = saved.sampler_states
-    is_old_format = states is not None and states.latest is None  # v0.5.0 did not save `latest`
-    if is_old_format and saved.has_sampler_states:
-        return " This state is from shardfeed v0.5.0, which did not save the training loop's changes to a sampler."
-    return ""
+def missing_states_hint(saved: Record) -> str:
+    """Return a note for error messages if the checkpoint lacks the samplers' latest states, or else ""."""
+    return " This checkpoint lacks the training loop's changes to the sampler." if saved.lacks_latest_states else ""
 
 
 def _sampler_state_mismatch(saved: Record, replayed: Record) -> str:
@@ -246,12 +241,10 @@ def resharding_mismatch(
     global batch size.
     """
     new = replayed.share
-    assert new is not None
     if _replay_matches(saved, replayed) and new.ranks == 1:
         return ""  # the sampler does not divide the rows among ranks, so the world size is irrelevant
     cannot_resume = f"Cannot resume mid-epoch after the world size changed from {old.ranks} to {new.ranks}"
-    # States from early releases have no share, so `old` is a guess that assumes the new global batch size.
-    old_is_guessed = saved.share is None
+    old_is_guessed = saved.share == UNRECORDED_SHARE  # saved_share has then assumed the new global batch size
     if not is_resized and _global_batch_differs(old, new):
         saved_size_text = "" if old_is_guessed else f" of {old.global_batch}"
         return (
@@ -259,7 +252,7 @@ def resharding_mismatch(
             f"saved global batch size{saved_size_text} (not counting gradient accumulation), or resume from the end of "
             "an epoch."
         )
-    # States from early releases also lack the in_order option, so assume that it is unchanged.
+    # Such a state also lacks the in_order option, so assume that it is unchanged.
     in_order = replayed.in_order if old_is_guessed else saved.in_order
     has_out_of_order_batches = bool(saved.progress.early)
     other_ranks_may_be_out_of_order = not in_order and old.ranks > 1

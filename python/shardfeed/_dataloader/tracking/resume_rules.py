@@ -56,7 +56,7 @@ class Facts(NamedTuple):
     # About the checkpoint.
     mid_epoch: bool = False  # the training loop had neither received the last batch nor broken out of the epoch
     is_stateful: bool = True  # the checkpoint has a state of some sampler
-    stores_full_state: bool = False  # it has the latest state itself, not only its checksum as in v0.5.0
+    stores_full_state: bool = False  # it has the latest state itself, not only its checksum
     is_own: bool = True  # it was saved by this rank, with the same world size
     shows_epoch: bool = False  # the sampler has set_epoch and an attribute named epoch; otherwise its epoch is "hidden"
     drew: bool = False  # the sampler used a random generator that we restore
@@ -124,9 +124,7 @@ RULES = [
     # Before that change, the sampler was in the saved state.
     Rule("changed from the saved state", dict(changed_since_load=True, matched_at_load=True), Action.KEEP_SAMPLER),
     # The checkpoint has only a checksum of the latest state.
-    Rule(
-        "changed, with a state of v0.5.0", dict(changed_since_load=True, stores_full_state=False), Action.KEEP_SAMPLER
-    ),
+    Rule("changed, with only a checksum", dict(changed_since_load=True, stores_full_state=False), Action.KEEP_SAMPLER),
     #
     # 3. The checkpoint is from another rank. Its states do not match this rank's sampler, and must not be loaded.
     #

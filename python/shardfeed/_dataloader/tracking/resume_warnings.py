@@ -25,7 +25,7 @@ from ..state.fingerprint import checksums_match
 from ..state.record import Record
 from ..state.sampler_stack import SamplerStack
 from .repeated_epochs import is_match_conclusive
-from .resume_checks import legacy_checkpoint_hint, tracks_epoch_in_state
+from .resume_checks import missing_states_hint, tracks_epoch_in_state
 from .resume_rules import EPOCH_ADVICE, OWN_STATE_ADVICE, SKIP_ADVICE, report
 
 
@@ -111,7 +111,7 @@ def report_sampler_mismatch(saved: Record, replayed: Record, samplers: SamplerSt
         is_earlier_epoch = first_batch != saved.first_checksum and first_batch in saved.openings
         report(
             "The sampler did not reproduce the order of the saved epoch, so its next epochs may repeat earlier "
-            f"ones.{legacy_checkpoint_hint(saved)} {EPOCH_ADVICE}",
+            f"ones.{missing_states_hint(saved)} {EPOCH_ADVICE}",
             is_known=is_earlier_epoch and is_match_conclusive(samplers),
         )
 
@@ -120,13 +120,12 @@ def report_sampler_state_lost(saved: Record, replayed: Record, samplers: Sampler
     """Report that the sampler's state could not be fully restored from the checkpoint, and explain why."""
     # A rank can restore its own states, unless the checkpoint lacks them: it is too old, or serializing them failed.
     is_from_this_rank = replayed.has_same_rank(saved)
-    is_from_old_release = legacy_checkpoint_hint(saved) != ""
     if not is_from_this_rank:
         cause = f"its state_dict differs from the one that rank {saved.rank} saved"
         advice = OWN_STATE_ADVICE
-    elif is_from_old_release:
-        cause = "the checkpoint is from shardfeed v0.5.0, which did not save the sampler's latest state"
-        advice = "To keep them, resume from a checkpoint saved by a later version."
+    elif saved.lacks_latest_states:
+        cause = "the checkpoint's format does not include the sampler's latest state"
+        advice = "To keep them, resume from a checkpoint saved by a later version of shardfeed."
     else:
         cause = "its state_dict could not be saved in the checkpoint"
         advice = (
