@@ -51,8 +51,9 @@ The wrappers
 
 accelerate_checkpoints.py and trainer_checkpoints.py save the state of either loader type in the frameworks'
 checkpoints. lightning_gathering.py adds the other ranks' states to Lightning and Fabric checkpoints.
-lightning_cycles.py maps Lightning's epochs to a Loader's epochs. resumes.py and trainer.py only detect mistakes, and
-refusing.py stops a wrong resume on all ranks. jax.py converts batches, and patches nothing.
+lightning_cycles.py maps Lightning's epochs to a Loader's epochs. resumes.py detects a wrong resume, and refusing.py
+stops it on all ranks. trainer.py checks Trainer's settings, and keeps packed documents apart. jax.py converts batches,
+and patches nothing.
 
 Type checking
 -------------

@@ -62,11 +62,12 @@ def check_skip_count(saved_batches: int, requested_batches: int) -> None:
         )
 
 
-def check_packed_batch(reader: Reader, batch: object) -> bool:
-    """Check an iteration's first batch if it is packed and for a Trainer. Return True if it needs use_cache=False."""
+def check_packed_batch(reader: Reader, batch: object) -> None:
+    """Check an iteration's first batch if it is packed and for a Trainer."""
     files = reader.source.files
     trainer = trainers.calling_trainer() if files and files.groups == "pack" else None
-    return trainer is not None and trainers.keep_documents_apart(trainer, batch, bool(files and files.is_end_to_end))
+    if trainer is not None:
+        trainers.keep_documents_apart(trainer, batch, bool(files and files.is_end_to_end))
 
 
 def check_first_batch(loader: object, reader: Reader, sampler: OwnSampler | None, prepared: bool) -> bool:

@@ -460,7 +460,7 @@ class Loader:
         seed_epoch = epoch if named else self._epoch_of_seeds(epoch)
         batches, next_is_ready = self._batches_of_pass(epoch, skip, steps, seed_epoch, reads_ahead=not named)
         move, finish = on_gpu(self._mover, gpu), self._batch_finisher()
-        checked, disables_cache = self._checked, False
+        checked = self._checked
         shows_stats = should_print_stats()
         name = status.display_name(reader)
         with active, closing(batches), position.track_iteration(claim, reader):
@@ -478,9 +478,7 @@ class Loader:
                     checked = True
                     self._checked = advice.check_first_batch(self, reader, self._own, self._prepared)
                 if given is None:
-                    disables_cache = advice.check_packed_batch(reader, batch)
-                if disables_cache:
-                    batch["use_cache"] = False
+                    advice.check_packed_batch(reader, batch)
                 self._note_step(step, active, claim)
                 given = times.record_delivery(asked, is_first=given is None)
                 if shows_stats and times.batches == 1:

@@ -242,27 +242,71 @@ def packed_rows_have_the_loss_of_their_documents():
         def call_model(self, model, inputs):
             return model(**inputs, use_cache=False)
 
+    class SelectingTrainer(RecordingTrainer):
+        def call_model(self, model, inputs):
+            return model(inputs["input_ids"], position_ids=inputs["position_ids"], labels=inputs["labels"])
+
     class IteratingCallback(transformers.TrainerCallback):
         def on_train_begin(self, *args, **options):
-            assert all("use_cache" not in batch for batch in Loader(Dataset("documents").pack(8), 2))
+            list(Loader(Dataset("documents").pack(8), 2))
+            assert model.config.use_cache
 
     torch.manual_seed(0)
     sizes = dict(hidden_size=16, intermediate_size=16, num_hidden_layers=1, num_attention_heads=2)
     model = transformers.LlamaForCausalLM(transformers.LlamaConfig(vocab_size=8, initializer_range=0.5, **sizes))
     documents = [torch.tensor([row["input_ids"]]) for row in Dataset("documents")]
     alone = sum(model(input_ids=ids, labels=ids).loss.item() * (ids.numel() - 1) for ids in documents)
-    for kind, checkpointing in (RecordingTrainer, False), (CachelessTrainer, False), (RecordingTrainer, True):
+    kinds = RecordingTrainer, CachelessTrainer, SelectingTrainer
+    for kind, checkpointing in *((kind, False) for kind in kinds), (RecordingTrainer, True):
         loader, losses = Loader(Dataset("documents").pack(8), 1), []
         arguments = training_arguments(learning_rate=0.0, gradient_checkpointing=checkpointing)
         arguments.max_steps, arguments.prediction_loss_only = len(loader), True
         trainer = kind(model, arguments, eval_dataset=[0], callbacks=[IteratingCallback()])
-        model.config.use_cache = True  # the default before transformers 5
         for run in trainer.train, trainer.evaluate:
+            model.config.use_cache = True  # the default before transformers 5
             losses.clear()
             with does_not_warn():
                 run()
             assert sum(losses) == pytest.approx(alone, rel=1e-5), (kind, checkpointing, run)
-        assert all("use_cache" not in batch for batch in loader)  # outside the Trainer
+    assert model.generation_config.use_cache
+
+
+@scenario
+def leak_is_judged_by_the_arguments_of_the_model():
+    """In transformers 4, which is simulated here, OPT ignores the boundaries in position_ids, but accepts a mask."""
+
+    def trainer_that_calls(call_model):
+        class CustomTrainer(transformers.Trainer):
+            def compute_loss(self, model, inputs, **options):
+                return call_model(model, inputs["input_ids"], inputs["position_ids"])
+
+        return CustomTrainer
+
+    def with_mask(model, ids, positions):
+        documents = (positions == 0).cumsum(1)
+        mask = (documents[:, :, None] == documents[:, None, :]).tril()[:, None]
+        return model(ids, attention_mask=mask, position_ids=positions, labels=ids).loss
+
+    def first_document(model, ids, positions):
+        return model(ids[:1, :2], labels=ids[:1, :2]).loss
+
+    leaking_calls = (
+        lambda model, ids, positions: model(ids, attention_mask=None, position_ids=positions, labels=ids).loss,
+        lambda model, ids, positions: model(input_ids=ids[:, :-1]).logits.sum(),
+        lambda model, ids, positions: model.model(ids, position_ids=positions).last_hidden_state.sum(),
+    )
+    sizes = dict(vocab_size=8, hidden_size=8, ffn_dim=8, num_hidden_layers=1, num_attention_heads=2)
+    model = transformers.OPTForCausalLM(transformers.OPTConfig(**sizes))
+    loader = Loader(Dataset("documents").pack(8), 2)
+    with mock.patch("shardfeed._frameworks.trainer.is_before", return_value=True):
+        for call_model in leaking_calls:
+            with pytest.raises(ValueError, match="attend to each other.*Dataset.bucket"):
+                train(loader, model, trainer_that_calls(call_model))
+        with does_not_warn():
+            train(loader, model, trainer_that_calls(with_mask))
+        with warns_once("Dataset.bucket"):
+            train(loader, model, trainer_that_calls(first_document))
+    assert not any(module._forward_pre_hooks for module in model.modules())
 
 
 @scenario
@@ -336,5 +380,6 @@ write("documents", [{"input_ids": list(range(1, n))} for n in (4, 5, 3, 6, 4, 3)
 for world in 1, 2:
     fork_ranks(check, world)
 fork_ranks(lambda rank, world: packed_rows_have_the_loss_of_their_documents(), 1)
+fork_ranks(lambda rank, world: leak_is_judged_by_the_arguments_of_the_model(), 1)
 fork_ranks(lambda rank, world: split_batches_is_allowed_on_one_rank(), 1)
 fork_ranks(lambda rank, world: fabric_tensor_parallel_ranks_get_all_rows(), 2)
