@@ -8,6 +8,7 @@ import (
 	"slices"
 
 	"github.com/shardfeed/shardfeed/internal/base/fault"
+	"github.com/shardfeed/shardfeed/internal/rows/grouplimit"
 	"github.com/shardfeed/shardfeed/internal/rows/partial"
 	"github.com/shardfeed/shardfeed/internal/rows/skipping"
 )
@@ -65,14 +66,18 @@ func replaceBad[T any](
 ) func(context.Context, Step) (T, error) {
 	r := &replacer{allCandidates: candidates, report: report}
 	return func(ctx context.Context, original Step) (T, error) {
+		var limit *grouplimit.Limit
 		// Each failed attempt identifies at least one more bad sample. Retry until the step has none.
 		for {
-			step, err := r.replaceKnownBad(ctx, original)
+			step, err := r.replaceKnownBad(ctx, original, limit)
 			if err != nil {
 				var zero T
 				return zero, err
 			}
 			result, err := read(ctx, step)
+			if failure, ok := err.(grouplimit.Failure); ok {
+				err, limit = failure.Err, failure.Limit
+			}
 			bad := asBadSample(ctx, err, numSamples)
 			if bad == nil {
 				return result, err // success, or an error that a replacement cannot fix

@@ -22,7 +22,7 @@ func referenceReplaceBad(ctx context.Context, read func(context.Context, Step) (
 		report:        func(*SampleError) error { return nil },
 	}
 	for {
-		step, err := r.replaceKnownBad(ctx, original)
+		step, err := r.replaceKnownBad(ctx, original, nil)
 		if err != nil {
 			return step, nil, err
 		}

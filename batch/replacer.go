@@ -43,8 +43,8 @@ func (r *replacer) markBad(e *SampleError, epoch int) error {
 }
 
 // replaceKnownBad returns the given step with substitutes for the samples that are known to be unreadable. During
-// evaluation, it drops them instead, so that no sample is counted twice.
-func (r *replacer) replaceKnownBad(ctx context.Context, step Step) (_ Step, err error) {
+// evaluation, it drops them instead, so that no sample is counted twice. limit may be nil.
+func (r *replacer) replaceKnownBad(ctx context.Context, step Step, limit *grouplimit.Limit) (_ Step, err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if len(r.bad) == 0 || !slices.ContainsFunc(step.Samples, r.isBad) {
@@ -55,7 +55,6 @@ func (r *replacer) replaceKnownBad(ctx context.Context, step Step) (_ Step, err 
 	}
 	step.Samples = slices.Clone(step.Samples)
 	// A step's Groups are its packed rows or bucketed batches. The caller may have limited the length of each one.
-	limit := grouplimit.FromContext(ctx)
 	if limit != nil && step.Groups != nil {
 		return r.replaceWithinLimit(step, limit)
 	}

@@ -24,8 +24,9 @@ type Dataset struct {
 // openOptions contains the settings that are shared by all sources of a Dataset when it is opened.
 type openOptions struct {
 	storage.Options
-	warnResume func(string)   // Config.WarnResume
-	readLimit  view.ReadLimit // limits concurrent reads while Open measures row lengths in custom datasets
+	warnResume func(string)      // Config.WarnResume
+	readLimit  view.ReadLimit    // limits concurrent reads while Open measures row lengths in custom datasets
+	scope      orderedopen.Scope // the place of the source among those that are opened in parallel
 }
 
 // Select implements pipeline.Dataset.Select.
@@ -219,13 +220,15 @@ func compose(inputs []Dataset, mode view.ReadMode, combine func([]*view.Set) (*v
 // openAll closes the others.
 func openAll(sets []Dataset, common openOptions, mode view.ReadMode) ([]*view.Set, error) {
 	parts := make([]*view.Set, len(sets))
-	err := orderedopen.Each(common.Context, len(sets), func(ctx context.Context, i int) (err error) {
+	err := common.scope.Each(common.Context, len(sets), func(ctx context.Context, scope orderedopen.Scope, i int) (err error) {
 		if sets[i].open == nil {
 			return errors.New("pipeline: Dataset is not initialized; create it with Files, Own or Stream")
 		}
 		opts := common
-		opts.Context = ctx
-		parts[i], err = sets[i].open(opts, mode)
+		opts.Context, opts.scope = ctx, scope
+		if parts[i], err = sets[i].open(opts, mode); err == nil {
+			parts[i].SetOpenScope(scope)
+		}
 		return err
 	})
 	if err != nil {

@@ -4,7 +4,6 @@ import (
 	"reflect"
 	"sync/atomic"
 
-	"github.com/shardfeed/shardfeed/internal/engine/orderedopen"
 	"github.com/shardfeed/shardfeed/internal/engine/view"
 	"github.com/shardfeed/shardfeed/internal/storage"
 )
@@ -43,7 +42,7 @@ func (f fileDataset) dataset() Dataset { return Dataset{open: f.open, freeze: f.
 
 // open opens the files that currently match f.path, and saves the file list in f.latest.
 func (f fileDataset) open(common openOptions, mode view.ReadMode) (*view.Set, error) {
-	set, err := view.OpenFiles(f.path, withDefaults(f.opts, common.Options), mode)
+	set, err := view.OpenFiles(f.path, withDefaults(f.opts, common), mode)
 	if err != nil {
 		return nil, err
 	}
@@ -75,7 +74,7 @@ func (f frozenFileDataset) dataset() Dataset { return Dataset{open: f.open, free
 // open opens the files in f's saved file list. If no list has been saved yet, it opens the files that currently exist
 // and saves their list for later calls.
 func (f frozenFileDataset) open(common openOptions, mode view.ReadMode) (*view.Set, error) {
-	opts := withDefaults(f.original.opts, common.Options)
+	opts := withDefaults(f.original.opts, common)
 	if fixed := f.files.Load(); fixed != nil {
 		opts.Snapshot = *fixed
 	}
@@ -98,11 +97,11 @@ func (f frozenFileDataset) open(common openOptions, mode view.ReadMode) (*view.S
 
 // withDefaults returns a copy of opts in which each zero field is filled in from defaults. Context and Alloc always
 // come from defaults.
-func withDefaults(opts, defaults storage.Options) storage.Options {
+func withDefaults(opts storage.Options, defaults openOptions) storage.Options {
 	merged := opts
 	for field, v := range reflect.ValueOf(&merged).Elem().Fields() {
 		if field.IsExported() && v.IsZero() {
-			v.Set(reflect.ValueOf(defaults).FieldByIndex(field.Index))
+			v.Set(reflect.ValueOf(defaults.Options).FieldByIndex(field.Index))
 		}
 	}
 	// Without Pad, nothing is truncated after Config.Transform, so MaxLength must still find a list in the files.
@@ -113,5 +112,5 @@ func withDefaults(opts, defaults storage.Options) storage.Options {
 	merged.Context = defaults.Context
 	merged.Alloc = defaults.Alloc
 	// Sources are opened in parallel. Wrap the callbacks, such as Warn, so that they are called in source order.
-	return orderedopen.Hooks(merged)
+	return defaults.scope.Hooks(merged)
 }

@@ -5,7 +5,6 @@ import (
 	"slices"
 
 	"github.com/shardfeed/shardfeed/batch"
-	"github.com/shardfeed/shardfeed/internal/engine/orderedopen"
 	"github.com/shardfeed/shardfeed/internal/engine/view"
 )
 
@@ -19,7 +18,7 @@ type Data interface {
 func Own(name string, data Data) Dataset {
 	rows, identity := data.Len(), view.CustomIdentity(data)
 	return Dataset{open: func(common openOptions, use view.ReadMode) (*view.Set, error) {
-		return view.OpenCustom(name, data, identity, rows, orderedopen.Hooks(common.Options), use, common.readLimit)
+		return view.OpenCustom(name, data, identity, rows, common.scope.Hooks(common.Options), use, common.readLimit)
 	}}
 }
 

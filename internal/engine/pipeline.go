@@ -7,6 +7,7 @@ import (
 	"sync/atomic"
 
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/rows/skipping"
 	"github.com/shardfeed/shardfeed/loader"
 	"github.com/shardfeed/shardfeed/sampler"
 )
@@ -85,12 +86,12 @@ func (p *Pipeline) Epochs(ctx context.Context, first, skip, end int) iter.Seq2[*
 
 // Read implements pipeline.Pipeline.Read.
 func (p *Pipeline) Read(ctx context.Context, step batch.Step) (*batch.Batch, error) {
-	b, _, err := p.read(ctx, step)
+	b, _, err := p.read(ctx, step, nil)
 	return b, err
 }
 
 // read loads the batch for step, unless the pipeline is closed first. It also returns the step that was actually read.
-func (p *Pipeline) read(ctx context.Context, step batch.Step) (*batch.Batch, batch.Step, error) {
+func (p *Pipeline) read(ctx context.Context, step batch.Step, external *skipping.Sampler) (*batch.Batch, batch.Step, error) {
 	ctx = p.active.begin(ctx)
 	defer p.active.end(ctx)
 	if context.Cause(ctx) == ErrClosed {
@@ -99,7 +100,7 @@ func (p *Pipeline) read(ctx context.Context, step batch.Step) (*batch.Batch, bat
 	if err := p.epochLimit.enter(step.Epoch); err != nil {
 		return nil, step, err
 	}
-	b, step, err := p.skipper.read(ctx, step)
+	b, step, err := p.skipper.read(ctx, step, external)
 	if err != nil && context.Cause(ctx) == ErrClosed {
 		err = ErrClosed
 	}
@@ -112,7 +113,7 @@ func (p *Pipeline) fetch(ctx context.Context, step batch.Step) (*batch.Batch, er
 	if err := p.epochLimit.enter(step.Epoch); err != nil {
 		return nil, err
 	}
-	b, _, err := p.skipper.read(ctx, step)
+	b, _, err := p.skipper.read(ctx, step, nil)
 	return b, err
 }
 

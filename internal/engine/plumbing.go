@@ -6,6 +6,7 @@ import (
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/engine/imaging"
 	"github.com/shardfeed/shardfeed/internal/handle"
+	"github.com/shardfeed/shardfeed/internal/rows/skipping"
 	"github.com/shardfeed/shardfeed/loader"
 )
 
@@ -15,8 +16,10 @@ import (
 // ReadReplaced is like [Pipeline.Read], but also returns the step that was actually read. That step is resolved
 // (see [Pipeline.Resolve]), and samples from missing or corrupt shards are replaced in it. Replacements for
 // individual bad samples appear only in the batch.
-func (p *Pipeline) ReadReplaced(ctx context.Context, step batch.Step) (*batch.Batch, batch.Step, error) {
-	return p.read(ctx, step)
+//
+// external, if not nil, is the sampler outside the pipeline that chose step. Only its samples may serve as replacements.
+func (p *Pipeline) ReadReplaced(ctx context.Context, step batch.Step, external *skipping.Sampler) (*batch.Batch, batch.Step, error) {
+	return p.read(ctx, step, external)
 }
 
 // Resolve expands the buckets of a step into rows. After [Dataset.Bucket], each sample in a planned step is a

@@ -8,6 +8,7 @@ import (
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/engine/view"
 	"github.com/shardfeed/shardfeed/internal/rows/ordering"
+	"github.com/shardfeed/shardfeed/internal/rows/skipping"
 	"github.com/shardfeed/shardfeed/internal/storage"
 )
 
@@ -73,10 +74,15 @@ func (p *Pipeline) Origins(ctx context.Context, samples []int) ([][]batch.Origin
 
 // Replacements implements pipeline.Pipeline.Replacements.
 func (p *Pipeline) Replacements(ctx context.Context, epoch, sample int) (iter.Seq[int], error) {
+	return p.ReplacementsFrom(ctx, epoch, sample, nil)
+}
+
+// ReplacementsFrom is like [Pipeline.Replacements], but yields only samples that external allows, unless it is nil.
+func (p *Pipeline) ReplacementsFrom(ctx context.Context, epoch, sample int, external *skipping.Sampler) (iter.Seq[int], error) {
 	if sample < 0 || sample >= p.Samples() {
 		return nil, fmt.Errorf("pipeline: sample %d is out of range: the dataset has %d samples", sample, p.Samples())
 	}
-	allowed, err := p.skipper.finder.eligibleRows(ctx, batch.Step{Epoch: epoch})
+	allowed, err := p.skipper.finder.eligibleRows(ctx, batch.Step{Epoch: epoch}, external)
 	if err != nil {
 		return nil, err
 	}

@@ -58,18 +58,20 @@ func newSkippingReader(base *batchReader) *skippingReader {
 //
 // The replacements must not depend on the rank or on the order in which failures are found. So read starts over
 // whenever any goroutine has found another such shard in the meantime.
-func (s *skippingReader) read(ctx context.Context, step batch.Step) (*batch.Batch, batch.Step, error) {
+//
+// external, if not nil, is the sampler outside the pipeline that chose step. It limits the replacements.
+func (s *skippingReader) read(ctx context.Context, step batch.Step, external *skipping.Sampler) (*batch.Batch, batch.Step, error) {
 	step, err := s.batches.resolve(ctx, step) // expand buckets first, so that single rows can be replaced
 	if err != nil {
 		return nil, step, err
 	}
 	for {
 		lostShards := s.failures.lostShards() // a snapshot; the pointer changes when one is added
-		replaced, err := s.replaceLostSamples(ctx, step, lostShards)
+		replaced, err := s.replaceLostSamples(ctx, step, lostShards, external)
 		if err != nil {
 			return nil, step, err
 		}
-		b, err := s.readSkippingBadSamples(ctx, replaced, lostShards)
+		b, err := s.readSkippingBadSamples(ctx, replaced, lostShards, external)
 		if lost := s.reader.AsLostFile(err); lost != nil {
 			if cannotSkip := s.failures.addLostShard(lost); cannotSkip != nil {
 				// cannotSkip is added as text only, so that errors.Is reports a missing file, not a wrong option.
@@ -92,48 +94,49 @@ func isEvaluation(ctx context.Context) bool { return skipping.EachOnce(ctx) }
 
 // replaceLostSamples returns step with a substitute for each sample that is stored in a missing or corrupt shard.
 // During evaluation or with Config.DropBad, it returns step unchanged, because those samples are dropped later.
-func (s *skippingReader) replaceLostSamples(ctx context.Context, step batch.Step, lostShards *view.LostFiles) (batch.Step, error) {
+func (s *skippingReader) replaceLostSamples(
+	ctx context.Context, step batch.Step, lostShards *view.LostFiles, external *skipping.Sampler,
+) (batch.Step, error) {
 	if s.cfg.DropBad || isEvaluation(ctx) {
 		return step, nil
 	}
-	return s.replacer.Replace(step, lostShards, func() (*view.EligibleRows, error) { return s.finder.eligibleRows(ctx, step) })
+	return s.replacer.Replace(step, lostShards, func() (*view.EligibleRows, error) { return s.finder.eligibleRows(ctx, step, external) })
 }
 
 // readSkippingBadSamples loads the batch for step, replacing or dropping unreadable samples as configured. lostShards
 // lists the shards already known to be missing or corrupt.
-func (s *skippingReader) readSkippingBadSamples(ctx context.Context, step batch.Step, lostShards *view.LostFiles) (*batch.Batch, error) {
+func (s *skippingReader) readSkippingBadSamples(
+	ctx context.Context, step batch.Step, lostShards *view.LostFiles, external *skipping.Sampler,
+) (*batch.Batch, error) {
 	switch {
 	case !s.maySkip():
 		return s.batches.read(ctx, step)
 	case s.cfg.DropBad && !isEvaluation(ctx):
 		return s.readDroppingBadSamples(ctx, step, lostShards)
 	}
-	return s.readWithReplacements(ctx, step, lostShards)
+	return s.readWithReplacements(ctx, step, lostShards, external)
 }
 
 // readWithReplacements loads the batch for step. If a sample is unreadable, it substitutes another one and retries.
 // During evaluation, it drops the sample instead, and uses a substitute only to pad an otherwise empty batch.
-func (s *skippingReader) readWithReplacements(ctx context.Context, step batch.Step, lostShards *view.LostFiles) (*batch.Batch, error) {
+func (s *skippingReader) readWithReplacements(
+	ctx context.Context, step batch.Step, lostShards *view.LostFiles, external *skipping.Sampler,
+) (*batch.Batch, error) {
 	var eligible *view.EligibleRows // the rows that may serve as replacements; nil until a bad sample is found
 
-	// A replacement may be longer than the bad row, and so make its bucket too large. The retry loop shrinks such a
-	// bucket if it finds the size limit in its context.
-	retryCtx := ctx
-	if s.canShrinkBuckets() {
-		retryCtx = grouplimit.With(ctx, func() *grouplimit.Limit { return eligible.Limit })
-	}
-
-	// Each attempt uses ctx instead of retryCtx, to keep the limit from user code that does its own replacing.
 	failedAttempts := 0
-	attempt := func(_ context.Context, step batch.Step) (*batch.Batch, error) {
+	attempt := func(ctx context.Context, step batch.Step) (*batch.Batch, error) {
 		b, readErr := s.tryRead(ctx, step, lostShards)
 		if _, foundBad := errors.AsType[*batch.SampleError](readErr); foundBad { // the retry loop now needs eligible
 			if failedAttempts++; s.isRepeatingBadRows(failedAttempts, len(step.Samples)) {
 				return nil, unskippableError{fmt.Errorf("cannot replace a bad sample because no readable samples remain in the stream: %w", readErr)}
 			}
 			var err error
-			if eligible, err = s.finder.eligibleRows(ctx, step); err != nil {
+			if eligible, err = s.finder.eligibleRows(ctx, step, external); err != nil {
 				return nil, unskippableError{err}
+			}
+			if s.canShrinkBuckets() { // a replacement may be longer than the bad row, and so make its bucket too large
+				return nil, grouplimit.Failure{Err: readErr, Limit: eligible.Limit}
 			}
 		}
 		return b, readErr
@@ -142,7 +145,7 @@ func (s *skippingReader) readWithReplacements(ctx context.Context, step batch.St
 
 	// After each bad sample, the retry loop calls addBadSample, picks a replacement, and makes another attempt.
 	retryLoop := batch.ReplaceBadFrom(attempt, replacements, s.failures.addBadSample)
-	b, err := retryLoop(retryCtx, step)
+	b, err := retryLoop(ctx, step)
 	return b, unwrapUnskippable(err)
 }
 
@@ -253,7 +256,7 @@ func (s *skippingReader) prefetchReplacements() {
 		return func(yield func(batch.Step) bool) {
 			for step := range plannedSteps(epoch, skip) {
 				// skippingReader.read reports any error when it reaches this step.
-				step, _ = s.replaceLostSamples(context.Background(), step, s.failures.lostShards())
+				step, _ = s.replaceLostSamples(context.Background(), step, s.failures.lostShards(), nil)
 				if !yield(step) {
 					return
 				}

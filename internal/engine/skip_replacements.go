@@ -44,18 +44,21 @@ const maxCachedEpochs = 4
 // eligibleRows returns the rows that may replace an unreadable sample in step. The first of these that applies
 // determines them:
 //
-//  1. An external sampler in ctx, if it provides a bitset of its samples.
+//  1. The external sampler, if it is not nil and provides a bitset of its samples.
 //  2. Config.Sampler, whose samples may differ in each epoch.
 //  3. The dataset itself, which allows all selected rows except those with a weight of 0.
-func (f *replacementFinder) eligibleRows(ctx context.Context, step batch.Step) (*view.EligibleRows, error) {
-	external, externalSamples, err := externalSamplerFromContext(ctx, step)
+func (f *replacementFinder) eligibleRows(ctx context.Context, step batch.Step, external *skipping.Sampler) (*view.EligibleRows, error) {
+	externalSamples, err := external.Samples(ctx, step.Index)
 	if err != nil {
 		return nil, err
 	}
-	hasBitset := external != nil
+	hasBitset := len(externalSamples) > 0
 	// A Config.Sampler without samples does not count: it is only a placeholder for an external sampler.
 	hasConfigSampler := f.cfg.Sampler != nil && f.plan.Load().sampler.Order.Len() > 0
-	key := replacementCacheKey{external: external}
+	var key replacementCacheKey
+	if hasBitset {
+		key.external = external
+	}
 	if hasConfigSampler {
 		key.epoch = step.Epoch
 	}
@@ -69,20 +72,6 @@ func (f *replacementFinder) eligibleRows(ctx context.Context, step batch.Step) (
 		}
 		return f.reader.EligibleRows(ctx, nil) // the rows that the dataset itself allows
 	})
-}
-
-// externalSamplerFromContext returns the external sampler stored in ctx, such as a PyTorch sampler, and a bitset of
-// the samples that it can yield. Both results are nil if there is no such sampler or it provides no bitset.
-func externalSamplerFromContext(ctx context.Context, step batch.Step) (*skipping.Sampler, skipping.Bits, error) {
-	external := skipping.SamplerOf(ctx)
-	if external == nil {
-		return nil, nil, nil
-	}
-	samples, err := external.Allowed(ctx, step.Index)
-	if err != nil || len(samples) == 0 {
-		return nil, nil, err
-	}
-	return external, samples, nil
 }
 
 // getOrCompute returns the cached set of replacement rows for key. On a cache miss, it calls compute and caches the

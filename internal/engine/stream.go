@@ -46,7 +46,7 @@ func Stream(path string, s Streaming) Dataset {
 		if err := s.validate(); err != nil {
 			return nil, err
 		}
-		cfg := s.config(path, common.Options)
+		cfg := s.config(path, common)
 		cfg.WarnResume = common.warnResume
 		return view.OpenStream(cfg, s.Length, use)
 	}}
@@ -67,7 +67,7 @@ func (s Streaming) validate() error {
 }
 
 // config converts s to a stream.Config for the files at path. Zero fields of s.Options are filled in from defaults.
-func (s Streaming) config(path string, defaults storage.Options) stream.Config {
+func (s Streaming) config(path string, defaults openOptions) stream.Config {
 	opts := withDefaults(s.Options, defaults)
 	cfg := stream.Config{Path: path, Options: opts, Lanes: s.Lanes, Window: s.Window}
 	if s.Transform == nil {
@@ -130,6 +130,10 @@ func (r Rows) Skip(i int, why error) error { return r.input.Skip(i, why) }
 
 // SetInputs implements pipeline.Rows.SetInputs.
 func (r Rows) SetInputs(inputs []int) { r.input.SetInputs(inputs) }
+
+// IsTrial reports whether the call serves only to discover the transform's output columns. Later calls get the same
+// rows again, so a trial must not affect a stateful transform.
+func (r Rows) IsTrial() bool { return r.input.IsTrial }
 
 // LeaveOut reports a column of arrays that the transform has omitted from its result because Pack would not
 // pack it. The pipeline can then warn that the column is missing.

@@ -1,8 +1,6 @@
 package orderedopen
 
 import (
-	"context"
-
 	"github.com/shardfeed/shardfeed/internal/storage"
 )
 
@@ -14,9 +12,9 @@ import (
 // the enclosing source (group.parent), where it may wait again.
 
 // Hooks wraps the warning and progress callbacks in opts, so that their calls are delayed until all earlier sources are
-// open. It returns opts unchanged unless opts.Context comes from Each.
-func Hooks(opts storage.Options) storage.Options {
-	source, _ := opts.Context.Value(sourceKey{}).(*sourceState)
+// open. It returns opts unchanged unless s comes from Each.
+func (s Scope) Hooks(opts storage.Options) storage.Options {
+	source := s.source
 	if source == nil {
 		return opts
 	}
@@ -84,8 +82,6 @@ func (g *group) dispatch(c hookCall) {
 	g.parent.submit(c)
 }
 
-// Detach returns a copy of ctx that is not associated with any enclosing call to Each. Use it when the callbacks have
-// already been wrapped by Hooks, so that their calls are not queued twice.
-func Detach(ctx context.Context) context.Context {
-	return context.WithValue(ctx, sourceKey{}, nil)
-}
+// Detach returns a Scope that shares only the concurrency limit of s. Use it when the callbacks have already been
+// wrapped by Hooks, so that their calls are not queued twice.
+func (s Scope) Detach() Scope { return Scope{goroutines: s.goroutines} }

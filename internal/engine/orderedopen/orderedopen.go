@@ -26,7 +26,7 @@ type group struct {
 type sourceState struct {
 	group  *group
 	index  int
-	ctx    context.Context // the context for opening the source; it carries this state under sourceKey
+	ctx    context.Context // the context for opening the source
 	cancel context.CancelFunc
 
 	done  bool
@@ -34,22 +34,22 @@ type sourceState struct {
 	queue []hookCall // the hook calls that are waiting for earlier sources to open
 }
 
-// sourceKey is the context key for the state of the source that is being opened.
-type sourceKey struct{}
+// A Scope is the place of a source among those that are being opened. The zero Scope is outside any call of Each.
+type Scope struct {
+	source     *sourceState  // nil outside Each, and after Detach
+	goroutines chan struct{} // see group
+}
 
-// goroutinesKey is the context key for the semaphore that nested groups share.
-type goroutinesKey struct{}
-
-// Each calls open for each i from 0 to n-1, and waits for all calls. open may itself call Each with the
-// context that it receives.
+// Each calls open for each i from 0 to n-1, and waits for all calls. open may itself call Each on the
+// Scope that it receives.
 //
 // If calls fail, Each returns the error with the lowest i. It cancels the contexts of the later sources, and
 // their hooks never run. The contexts of the earlier sources, or of all if none fails, stay valid after Each returns.
-func Each(ctx context.Context, n int, open func(ctx context.Context, i int) error) error {
+func (s Scope) Each(ctx context.Context, n int, open func(ctx context.Context, scope Scope, i int) error) error {
 	if n == 1 {
-		return open(ctx, 0)
+		return open(ctx, s, 0)
 	}
-	g := newGroup(ctx, n)
+	g := s.newGroup(ctx, n)
 	unopened := make(chan *sourceState, n)
 	for _, source := range g.sources {
 		unopened <- source
@@ -59,7 +59,7 @@ func Each(ctx context.Context, n int, open func(ctx context.Context, i int) erro
 		for source := range unopened {
 			err := context.Cause(source.ctx)
 			if err == nil {
-				err = open(source.ctx, source.index)
+				err = open(source.ctx, Scope{source, g.goroutines}, source.index)
 			}
 			g.finish(source.index, err)
 		}
@@ -70,19 +70,16 @@ func Each(ctx context.Context, n int, open func(ctx context.Context, i int) erro
 	return nil
 }
 
-// newGroup returns the state for opening n data sources in parallel. If ctx comes from an enclosing call to Each, the
+// newGroup returns the state for opening n data sources in parallel. If s comes from an enclosing call to Each, the
 // new group shares that call's concurrency limit.
-func newGroup(ctx context.Context, n int) *group {
-	g := new(group)
-	g.parent, _ = ctx.Value(sourceKey{}).(*sourceState)
-	g.goroutines, _ = ctx.Value(goroutinesKey{}).(chan struct{})
+func (s Scope) newGroup(ctx context.Context, n int) *group {
+	g := &group{parent: s.source, goroutines: s.goroutines}
 	if g.goroutines == nil {
 		g.goroutines = make(chan struct{}, Limit-1) // the caller's goroutine opens sources too
-		ctx = context.WithValue(ctx, goroutinesKey{}, g.goroutines)
 	}
 	for i := range n {
 		source := &sourceState{group: g, index: i}
-		source.ctx, source.cancel = context.WithCancel(context.WithValue(ctx, sourceKey{}, source))
+		source.ctx, source.cancel = context.WithCancel(ctx)
 		g.sources = append(g.sources, source)
 	}
 	return g

@@ -14,18 +14,20 @@ import (
 	_ "github.com/shardfeed/shardfeed/internal/testsupport/testenv"
 )
 
+type openFunc = func(ctx context.Context, scope orderedopen.Scope, i int) error
+
 // runInReverseOrder wraps f in a callback for Each. The callback blocks as needed so that f runs for index n-1 first
 // and for index 0 last.
-func runInReverseOrder(n int, f func(ctx context.Context, i int) error) func(context.Context, int) error {
+func runInReverseOrder(n int, f openFunc) openFunc {
 	ready := make([]chan struct{}, n+1)
 	for i := range ready {
 		ready[i] = make(chan struct{})
 	}
 	close(ready[n])
-	return func(ctx context.Context, i int) error {
+	return func(ctx context.Context, scope orderedopen.Scope, i int) error {
 		<-ready[i+1]
 		defer close(ready[i])
-		return f(ctx, i)
+		return f(ctx, scope, i)
 	}
 }
 
@@ -37,11 +39,11 @@ func TestHooksAreCalledInSourceOrder(t *testing.T) {
 		Skipped:  func(err error) { calls = append(calls, err.Error()) },
 		Progress: func(p storage.Progress) { calls = append(calls, fmt.Sprint(p.Source, p.Done)) },
 	}
-	err := orderedopen.Each(t.Context(), 2, runInReverseOrder(2, func(ctx context.Context, i int) error {
-		return orderedopen.Each(ctx, 2, runInReverseOrder(2, func(ctx context.Context, k int) error {
+	err := orderedopen.Scope{}.Each(t.Context(), 2, runInReverseOrder(2, func(ctx context.Context, scope orderedopen.Scope, i int) error {
+		return scope.Each(ctx, 2, runInReverseOrder(2, func(ctx context.Context, scope orderedopen.Scope, k int) error {
 			opts, name := hooks, "abcd"[2*i+k:][:1]
 			opts.Context = ctx
-			opts = orderedopen.Hooks(opts)
+			opts = scope.Hooks(opts)
 			opts.Warn(name)
 			opts.Progress(storage.Progress{Source: name, Done: 1})
 			opts.Progress(storage.Progress{Source: name, Done: 2})
@@ -62,19 +64,19 @@ func TestHooksAreCalledInSourceOrder(t *testing.T) {
 func TestEachReturnsErrorWithLowestIndex(t *testing.T) {
 	var warnings []string
 	warn := func(message string) { warnings = append(warnings, message) }
-	failing := runInReverseOrder(3, func(ctx context.Context, i int) error {
-		orderedopen.Hooks(storage.Options{Context: ctx, Warn: warn}).Warn(fmt.Sprint(i))
+	failing := runInReverseOrder(3, func(ctx context.Context, scope orderedopen.Scope, i int) error {
+		scope.Hooks(storage.Options{Context: ctx, Warn: warn}).Warn(fmt.Sprint(i))
 		if i == 0 {
 			return ctx.Err()
 		}
 		return fmt.Errorf("source %d", i)
 	})
-	err := orderedopen.Each(t.Context(), 4, func(ctx context.Context, i int) error {
+	err := orderedopen.Scope{}.Each(t.Context(), 4, func(ctx context.Context, scope orderedopen.Scope, i int) error {
 		if i == 3 { // simulate a long download
 			<-ctx.Done()
 			return ctx.Err()
 		}
-		return failing(ctx, i)
+		return failing(ctx, scope, i)
 	})
 	if err == nil || err.Error() != "source 1" || !slices.Equal(warnings, []string{"0", "1"}) {
 		t.Errorf("the error is %v, after the warnings %q", err, warnings)
@@ -85,8 +87,8 @@ func TestNestedCallsShareConcurrencyLimit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var begun atomic.Int64
 		release := make(chan struct{})
-		go orderedopen.Each(t.Context(), 10, func(ctx context.Context, _ int) error {
-			return orderedopen.Each(ctx, 10, func(context.Context, int) error {
+		go orderedopen.Scope{}.Each(t.Context(), 10, func(ctx context.Context, scope orderedopen.Scope, _ int) error {
+			return scope.Each(ctx, 10, func(context.Context, orderedopen.Scope, int) error {
 				begun.Add(1)
 				<-release
 				return nil

@@ -79,7 +79,7 @@ func (s *Stream) transformAll(ctx context.Context, w *shuffleWindow, batches [][
 		}
 		group.Go(func() error {
 			defer workers.Release(1)
-			outputs[i], errs[i] = s.transform(ctx, w, rows)
+			outputs[i], errs[i] = s.transform(ctx, w, rows, false)
 			s.stall.rows.Add(int64(len(rows))) // for progress reports
 			if errs[i] == nil {
 				errs[i] = s.normalizeColumns(outputs[i])

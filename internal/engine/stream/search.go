@@ -104,7 +104,7 @@ func (s *columnSearch) searchRows(ctx context.Context, w *shuffleWindow) error {
 		if s.outputBytes > largeOutput {
 			n = min(n, smallCallRows)
 		}
-		r, err := s.stream.transform(ctx, w, rest[:n])
+		r, err := s.stream.transform(ctx, w, rest[:n], true)
 		if err != nil {
 			return err
 		}

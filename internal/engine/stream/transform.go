@@ -21,6 +21,9 @@ import (
 // TransformBatch contains the input rows for one call of the transform.
 type TransformBatch struct {
 	*batch.Batch
+	// IsTrial indicates that the call serves only to discover the output columns. Later calls get the same rows again.
+	IsTrial bool
+
 	stream         *Stream
 	origins        []rowOrigin // the file, row number and seed of each row
 	inputs         []int       // the input row of each output row, if the transform has called SetInputs
@@ -96,12 +99,15 @@ func (out *transformOutput) bytes() int {
 
 // transform reads the given rows of w and runs the user's transform on them. If the transform rejects rows with
 // batch.SampleError and Options.SkipBad allows it, the call is retried without those rows.
-func (s *Stream) transform(ctx context.Context, w *shuffleWindow, rows []int) (*transformOutput, error) {
+//
+// isTrial is passed to the transform as TransformBatch.IsTrial.
+func (s *Stream) transform(ctx context.Context, w *shuffleWindow, rows []int, isTrial bool) (*transformOutput, error) {
 	for len(rows) > 0 {
 		input, err := s.readInput(ctx, w, rows)
 		if err != nil {
 			return nil, err
 		}
+		input.IsTrial = isTrial
 		if s.Transform == nil || len(input.origins) == 0 {
 			// The result takes over the input's memory, which is on the heap and needs no Release.
 			output := &transformOutput{columns: ColumnsOf(input.Batch), nulls: input.Nulls, origins: input.origins}

@@ -29,7 +29,7 @@ func (s *Set) discoverCustomColumns() error {
 		return nil
 	}
 	if s.children != nil { // a mixture or concatenation: handle its sources in parallel
-		return orderedopen.Each(context.Background(), len(s.children), func(_ context.Context, i int) error {
+		return orderedopen.Scope{}.Each(context.Background(), len(s.children), func(_ context.Context, _ orderedopen.Scope, i int) error {
 			return s.children[i].discoverCustomColumns()
 		})
 	}

@@ -20,18 +20,24 @@ import (
 // histogramFunc returns a shard's precomputed histogram of row lengths, as a map from length to row count.
 type histogramFunc = func(shard int) (map[int]int, error)
 
+// SetOpenScope records the scope in which s was opened, so that packing and bucketing share its concurrency limit.
+func (s *Set) SetOpenScope(scope orderedopen.Scope) {
+	for _, t := range s.tables() {
+		t.openScope = scope
+	}
+}
+
 // mapChildren applies operation, which packs or buckets a dataset, to each source of s in parallel. It mixes the
 // results if s is a mixture, and concatenates them otherwise.
 func (s *Set) mapChildren(operation func(*Set) (*Set, error)) (*Set, error) {
 	results := make([]*Set, len(s.children))
-	// The children run in parallel, but their warnings should appear in order. Package orderedopen ensures that by
-	// storing each child's position in a context. The tables' contexts still hold their positions from when they were
-	// opened, so start from a detached context.
-	ctx := orderedopen.Detach(s.tables()[0].opts.Context)
-	err := orderedopen.Each(ctx, len(results), func(ctx context.Context, i int) (err error) {
+	// The children run in parallel, but their warnings should appear in order. The tables' scopes still hold their
+	// positions from when they were opened, so start from a detached scope.
+	first := s.tables()[0]
+	err := first.openScope.Detach().Each(first.opts.Context, len(results), func(ctx context.Context, scope orderedopen.Scope, i int) (err error) {
 		for _, t := range s.children[i].tables() {
-			t.opts.Context = ctx
-			t.opts = orderedopen.Hooks(t.opts) // makes callbacks such as Warn wait for the earlier children
+			t.opts.Context, t.openScope = ctx, scope
+			t.opts = scope.Hooks(t.opts) // makes callbacks such as Warn wait for the earlier children
 		}
 		results[i], err = operation(s.children[i])
 		return err

@@ -7,6 +7,7 @@ import (
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/base/once"
+	"github.com/shardfeed/shardfeed/internal/engine/orderedopen"
 	"github.com/shardfeed/shardfeed/internal/engine/stream"
 	rowtraits "github.com/shardfeed/shardfeed/internal/rows/traits"
 	"github.com/shardfeed/shardfeed/internal/storage"
@@ -34,7 +35,8 @@ type sourceTable struct {
 	isStandalone bool        // whether this is custom data that is not mixed, packed or bucketed
 	hasBeenRead  atomic.Bool // whether the first read has finished
 
-	hasReorderedMatrix bool // see alignMatrices
+	hasReorderedMatrix bool              // see alignMatrices
+	openScope          orderedopen.Scope // see Set.SetOpenScope
 
 	// open opens the same rows again with other options.
 	open func(storage.Options) (Table, error)

@@ -8,7 +8,6 @@ package grouplimit
 
 import (
 	"cmp"
-	"context"
 	"iter"
 	"math"
 	"slices"
@@ -125,18 +124,11 @@ func (l *Limit) FittingFirst(candidates iter.Seq[int], sample, rows int, exceeds
 	}
 }
 
-type limitKey struct{}
-
-// With returns a copy of ctx that carries the size limit for the groups being read. limit is called only after a
-// sample has failed, and may return nil.
-func With(ctx context.Context, limit func() *Limit) context.Context {
-	return context.WithValue(ctx, limitKey{}, limit)
+// Failure is an error that a read function may return to batch.ReplaceBadFrom in place of Err, to limit the size of the
+// groups after the replacement. The limit comes with the error because it is computed only after a sample has failed.
+type Failure struct {
+	Err   error
+	Limit *Limit // nil if there is no limit
 }
 
-// FromContext returns the Limit that ctx carries, or nil.
-func FromContext(ctx context.Context) *Limit {
-	if limit, ok := ctx.Value(limitKey{}).(func() *Limit); ok {
-		return limit()
-	}
-	return nil
-}
+func (f Failure) Error() string { return f.Err.Error() }

@@ -1,5 +1,5 @@
 // Package skipping contains the code shared by the packages that replace bad samples: the order in which replacements
-// are tried, and the context values with which a caller of Read controls replacement.
+// are tried, and the values with which a caller of Read controls replacement.
 package skipping
 
 import (
@@ -69,21 +69,15 @@ type Sampler struct {
 	Allowed func(ctx context.Context, index int) (Bits, error)
 }
 
-type (
-	samplerKey struct{}
-	onceKey    struct{}
-)
-
-// WithSampler returns a copy of ctx that carries s, the sampler whose steps are being read.
-func WithSampler(ctx context.Context, s *Sampler) context.Context {
-	return context.WithValue(ctx, samplerKey{}, s)
+// Samples returns the result of s.Allowed, or the empty set if s is nil.
+func (s *Sampler) Samples(ctx context.Context, index int) (Bits, error) {
+	if s == nil {
+		return nil, nil
+	}
+	return s.Allowed(ctx, index)
 }
 
-// SamplerOf returns the Sampler that ctx carries, or nil.
-func SamplerOf(ctx context.Context) *Sampler {
-	s, _ := ctx.Value(samplerKey{}).(*Sampler)
-	return s
-}
+type onceKey struct{}
 
 // WithEachOnce returns a context for an evaluation or for inference, in which no sample may count
 // twice. A read with this context drops bad samples instead of replacing them.

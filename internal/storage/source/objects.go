@@ -10,7 +10,6 @@ import (
 	"io/fs"
 	"net/http"
 	"slices"
-	"sync/atomic"
 
 	"github.com/shardfeed/shardfeed/internal/remote/redact"
 	"github.com/shardfeed/shardfeed/internal/storage/source/internal/remote"
@@ -141,9 +140,9 @@ func write(ctx context.Context, url string, content *io.SectionReader, previous 
 		ctx = With(ctx, "", nil)
 		defer Release(ctx)
 	}
-	var retried atomic.Bool
-	err = s.Put(context.WithValue(ctx, remote.RetriedKey{}, &retried), bucket, key, content, previous)
-	if retried.Load() && (errors.Is(err, remote.ErrPreconditionFailed) || remote.IsMissing(err)) {
+	var retrier remote.Retrier
+	err = s.Put(ctx, bucket, key, content, previous, &retrier)
+	if retrier.HasRetried() && (errors.Is(err, remote.ErrPreconditionFailed) || remote.IsMissing(err)) {
 		// An earlier attempt may have written the object, and completed any multipart upload, even though its
 		// response was lost.
 		same, compareErr := s.hasContent(ctx, url, content)

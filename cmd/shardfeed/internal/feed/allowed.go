@@ -35,9 +35,9 @@ func (a *allowedSamples) add(words []int64, last bool) {
 	}
 }
 
-// withLazyAllowedSamples returns a context that lets the pipeline look up which samples may replace a bad one, for an
-// iteration driven by a Python sampler. The set is requested from Python when it is first needed.
-func (s *server) withLazyAllowedSamples(ctx context.Context, it *iteration) context.Context {
+// askingSampler returns the Python sampler that drives it. The samples that may replace a bad one are requested from
+// Python when they are first needed.
+func (s *server) askingSampler(it *iteration) *skipping.Sampler {
 	ask := func(ctx context.Context, index int) (skipping.Bits, error) {
 		if !it.allowed.isComplete() {
 			if err := s.socket.send(appendInt64s(nil, askMessage, it.id, int64(index))); err != nil {
@@ -51,19 +51,21 @@ func (s *server) withLazyAllowedSamples(ctx context.Context, it *iteration) cont
 			return nil, context.Cause(ctx)
 		}
 	}
-	return skipping.WithSampler(ctx, &skipping.Sampler{Allowed: ask})
+	return &skipping.Sampler{Allowed: ask}
 }
 
-// withAllowedSamples returns a context in which bad samples may be replaced only by the samples in bits.
-func withAllowedSamples(ctx context.Context, bits skipping.Bits) context.Context {
-	known := func(context.Context, int) (skipping.Bits, error) { return bits, nil }
-	return skipping.WithSampler(ctx, &skipping.Sampler{Allowed: known})
+// sampler returns the Python sampler whose samples c.Allowed lists, or nil if c allows all samples.
+func (c *Call) sampler() *skipping.Sampler {
+	if len(c.Allowed) == 0 {
+		return nil
+	}
+	return &skipping.Sampler{Allowed: func(context.Context, int) (skipping.Bits, error) { return c.Allowed, nil }}
 }
 
 // findReplacement handles Call.Replacement. It returns, as JSON, the candidate at index r.Try among the replacements
 // for the bad sample r.Sample, or null if there are no more candidates.
-func (s *server) findReplacement(ctx context.Context, r Replacement) ([]byte, error) {
-	others, err := s.pipeline.Replacements(ctx, r.Epoch, r.Sample)
+func (s *server) findReplacement(ctx context.Context, r Replacement, external *skipping.Sampler) ([]byte, error) {
+	others, err := s.pipeline.ReplacementsFrom(ctx, r.Epoch, r.Sample, external)
 	if err != nil {
 		return nil, err
 	}

@@ -124,9 +124,6 @@ func (c *Call) isFromWorker() bool {
 
 // dispatch performs the operation that c requests, and returns the encoded result.
 func (s *server) dispatch(ctx context.Context, c Call) ([]byte, error) {
-	if len(c.Allowed) > 0 {
-		ctx = withAllowedSamples(ctx, c.Allowed)
-	}
 	switch {
 	case c.Waiting:
 		return json.Marshal(cmp.Or(truncate(s.jobs.DescribePending()), s.stall.cause()))
@@ -162,7 +159,7 @@ func (s *server) dispatch(ctx context.Context, c Call) ([]byte, error) {
 		defer b.Release()
 		return json.Marshal(map[string][]int{"Samples": b.Samples, "Sources": b.Sources})
 	case c.Replacement != nil:
-		return s.findReplacement(ctx, *c.Replacement)
+		return s.findReplacement(ctx, *c.Replacement, c.sampler())
 	case c.Stamp:
 		stamp, err := fingerprintFiles(s.pipeline.Tables())
 		if err != nil {
@@ -202,9 +199,9 @@ func (s *server) dispatch(ctx context.Context, c Call) ([]byte, error) {
 func (s *server) readRows(ctx context.Context, c Call) ([]byte, error) {
 	s.reads.add(*c.Rows)
 	if c.Photos {
-		return s.rows.RowsWithDeferredJPEGs(ctx, *c.Rows)
+		return s.rows.RowsWithDeferredJPEGs(ctx, *c.Rows, c.sampler())
 	}
-	return s.rows.Rows(ctx, *c.Rows, c.Files...)
+	return s.rows.Rows(ctx, *c.Rows, c.sampler(), c.Files...)
 }
 
 // readCounter counts the steps and samples that have been requested from the dataset, whether for batches built in Go

@@ -9,6 +9,7 @@ import (
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/base/fault"
+	"github.com/shardfeed/shardfeed/internal/rows/skipping"
 	"github.com/shardfeed/shardfeed/loader"
 )
 
@@ -111,12 +112,12 @@ func (s *server) runIteration(it *iteration, epoch, skip, end int) {
 	plan := s.pipeline.Plan()
 	ctx, stop := s.jobs.Watch(it.ctx)
 	defer stop()
+	var external *skipping.Sampler
 	if s.request.OwnSampler {
-		plan = it
-		ctx = s.withLazyAllowedSamples(ctx, it)
+		plan, external = it, s.askingSampler(it)
 	}
 	var message []byte
-	for b, err := range loader.New(plan, s.read, s.loader.Config()).Epochs(ctx, epoch, skip, end) {
+	for b, err := range loader.New(plan, s.fetcher(external), s.loader.Config()).Epochs(ctx, epoch, skip, end) {
 		if err != nil {
 			s.failIteration(it, s.classifyReadError(ctx, err))
 			return
@@ -146,6 +147,11 @@ func (s *server) failIteration(it *iteration, err error) {
 	_ = s.socket.send(append(appendInt64s(nil, failureMessage, it.id), text...)) // fails only if Python has exited
 }
 
+// fetcher returns the fetch function of a loader. external is the Python sampler that chooses the steps, or nil.
+func (s *server) fetcher(external *skipping.Sampler) func(context.Context, batch.Step) (*batch.Batch, error) {
+	return func(ctx context.Context, step batch.Step) (*batch.Batch, error) { return s.read(ctx, step, external) }
+}
+
 // read reads the batch for step into shared memory. It writes the following metadata after the column data, in the
 // spare capacity of b.Slab. All integers are int64.
 //
@@ -153,10 +159,10 @@ func (s *server) failIteration(it *iteration, err error) {
 //   - If Table.Sources is set, the index of each sample's source dataset.
 //   - If Table.Origins is set, the output of appendOrigins, prefixed by its length.
 //   - If Table.Dropped is set, the output of encodeDropped, prefixed by its length.
-func (s *server) read(ctx context.Context, step batch.Step) (b *batch.Batch, err error) {
+func (s *server) read(ctx context.Context, step batch.Step, external *skipping.Sampler) (b *batch.Batch, err error) {
 	if s.request.hasColumns() {
 		s.reads.add(step)
-		b, err = s.pipeline.Read(ctx, step)
+		b, _, err = s.pipeline.ReadReplaced(ctx, step, external)
 	} else {
 		b, err = s.resolveStep(ctx, step, s.arena)
 	}

@@ -196,7 +196,7 @@ func (s *server) initLoader() {
 	} else if r.OwnSampler {
 		t.Prefetch = max(t.Prefetch, samplerPrefetchSteps)
 	}
-	s.loader = loader.New(s.pipeline.Plan(), s.read, cfg)
+	s.loader = loader.New(s.pipeline.Plan(), s.fetcher(nil), cfg)
 }
 
 // setColumns sets the fields of s.table that depend on the pipeline's columns.

@@ -62,7 +62,7 @@ func (s *server) muteStallsDuringTransform(opts *storage.Options) {
 func (s *server) describeStreams(ctx context.Context) ([]byte, error) {
 	ctx, stop := s.jobs.Watch(ctx)
 	defer stop()
-	if err := s.pipeline.Describe(jobs.WithTrial(ctx)); err != nil {
+	if err := s.pipeline.Describe(ctx); err != nil {
 		return nil, s.classifyReadError(ctx, err)
 	}
 	s.describeMu.Lock()

@@ -31,13 +31,14 @@ type azureWrite struct {
 	*azureStore
 	container, key string
 	previous       *remote.File // the version to replace, or nil to create a new blob
+	retrier        *remote.Retrier
 }
 
-func (s *azureStore) Put(ctx context.Context, container, key string, content *io.SectionReader, previous *remote.File) error {
+func (s *azureStore) Put(ctx context.Context, container, key string, content *io.SectionReader, previous *remote.File, retrier *remote.Retrier) error {
 	if unsafeBlobName().MatchString(key) {
 		return errors.New(`invalid blob name: must not contain a backslash, or a "." or ".." path element`)
 	}
-	w := azureWrite{s, container, key, previous}
+	w := azureWrite{s, container, key, previous, retrier}
 	parts := remote.SplitParts(content, maxAzureBlocks)
 	if len(parts) == 1 {
 		return w.commit(ctx, nil, http.Header{"X-Ms-Blob-Type": {"BlockBlob"}}, content)
@@ -60,7 +61,7 @@ func (w azureWrite) url() string { return "az://" + w.container + "/" + w.key }
 // checkPrecondition returns remote.ErrPreconditionFailed if a blob to be created already exists, or if a blob to be
 // replaced has changed or been removed.
 func (w azureWrite) checkPrecondition(ctx context.Context) error {
-	return remote.Try(ctx, w.url(), remote.FewTries, func(ctx context.Context) error {
+	return w.retrier.Try(ctx, w.url(), remote.FewTries, func(ctx context.Context) error {
 		resp, err := w.Request(ctx, http.MethodHead, remote.File{Name: w.url()}, 0, 0)
 		switch {
 		case remote.IsMissing(err) && w.previous != nil:
@@ -133,7 +134,7 @@ func (w azureWrite) upload(ctx context.Context, query url.Values, header http.He
 		return err
 	}
 	header.Set("Content-MD5", sum)
-	return remote.Try(ctx, w.url(), remote.FewTries, func(ctx context.Context) error {
+	return w.retrier.Try(ctx, w.url(), remote.FewTries, func(ctx context.Context) error {
 		resp, err := w.call(ctx, azureCall{method: http.MethodPut, container: w.container, key: w.key, query: query, header: header, body: body})
 		if err != nil {
 			return err

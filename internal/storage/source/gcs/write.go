@@ -29,7 +29,7 @@ type gcsUpload struct {
 	done      bool
 }
 
-func (g *gcsStore) Put(ctx context.Context, bucket, key string, content *io.SectionReader, previous *remote.File) error {
+func (g *gcsStore) Put(ctx context.Context, bucket, key string, content *io.SectionReader, previous *remote.File, retrier *remote.Retrier) error {
 	sum, err := remote.HashOf(crc32.New(remote.Castagnoli), content)
 	if err != nil {
 		return err
@@ -41,12 +41,12 @@ func (g *gcsStore) Put(ctx context.Context, bucket, key string, content *io.Sect
 	name := "gs://" + bucket + "/" + key
 	for round := 1; ; round++ {
 		u := &gcsUpload{client: g.client, content: content, crc32c: sum}
-		err := remote.Try(ctx, name, remote.FewTries, func(ctx context.Context) (err error) {
+		err := retrier.Try(ctx, name, remote.FewTries, func(ctx context.Context) (err error) {
 			u.sessionURL, err = g.startUpload(ctx, bucket, key, generation, u)
 			return err
 		})
 		for err == nil && !u.done {
-			err = remote.Try(ctx, name, remote.FewTries, u.sendChunk)
+			err = retrier.Try(ctx, name, remote.FewTries, u.sendChunk)
 		}
 		if err != nil && u.sessionURL != "" {
 			u.cancel(ctx)

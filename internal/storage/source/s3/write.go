@@ -28,12 +28,13 @@ type s3Write struct {
 	*s3Store
 	bucket, key string
 	previous    *remote.File // the version to replace, or nil to create a new object
+	retrier     *remote.Retrier
 
 	ifMatch, ifNoneMatch *string
 }
 
-func (s *s3Store) Put(ctx context.Context, bucket, key string, content *io.SectionReader, previous *remote.File) error {
-	w := &s3Write{s3Store: s, bucket: bucket, key: key, previous: previous}
+func (s *s3Store) Put(ctx context.Context, bucket, key string, content *io.SectionReader, previous *remote.File, retrier *remote.Retrier) error {
+	w := &s3Write{s3Store: s, bucket: bucket, key: key, previous: previous, retrier: retrier}
 	parts := remote.SplitParts(content, MaxS3Parts)
 	for round := 1; ; round++ {
 		if err := w.checkPrecondition(ctx); err != nil {
@@ -58,7 +59,7 @@ func (w *s3Write) url() string { return "s3://" + w.bucket + "/" + w.key }
 // needed because some servers ignore conditional headers. It also sets w.ifMatch or w.ifNoneMatch for the write.
 func (w *s3Write) checkPrecondition(ctx context.Context) error {
 	var header http.Header
-	err := remote.Try(ctx, w.url(), remote.FewTries, func(ctx context.Context) error {
+	err := w.retrier.Try(ctx, w.url(), remote.FewTries, func(ctx context.Context) error {
 		resp, err := w.Request(ctx, http.MethodHead, remote.File{Name: w.url()}, 0, 0)
 		if errors.Is(err, fs.ErrNotExist) {
 			return nil
@@ -90,7 +91,7 @@ type s3Request = func(ctx context.Context, c *s3.Client, region func(*s3.Options
 
 // send runs the request do, retrying on transient errors.
 func (w *s3Write) send(ctx context.Context, do s3Request) error {
-	return remote.Try(ctx, w.url(), remote.FewTries, func(ctx context.Context) error {
+	return w.retrier.Try(ctx, w.url(), remote.FewTries, func(ctx context.Context) error {
 		return w.call(ctx, "write", w.bucket, func(c *s3.Client, region func(*s3.Options)) error {
 			return do(ctx, c, region)
 		})

@@ -34,10 +34,11 @@ func (w fakeWorker) sendResult(result string) error {
 }
 
 // submit adds a job to q, and returns a channel that receives the job's result or error message.
+// The job named "trial" is a trial.
 func submit(ctx context.Context, q *Queue, name string) <-chan string {
 	done := make(chan string, 1)
 	go func() {
-		result, err := q.submitAndWait(ctx, "doing "+name, []byte(name))
+		result, err := q.submitAndWait(ctx, "doing "+name, name == "trial", []byte(name))
 		if err != nil {
 			result = []byte(err.Error())
 		}
@@ -198,7 +199,7 @@ func TestTrialJobsRunOnlyOnFirstWorker(t *testing.T) {
 		a := submit(t.Context(), &q, "a")
 		requireEqual(t, <-first.jobs, "a")
 		second := registerWorker(t, &q, 1)
-		trial, b := submit(WithTrial(t.Context()), &q, "trial"), submit(t.Context(), &q, "b")
+		trial, b := submit(t.Context(), &q, "trial"), submit(t.Context(), &q, "b")
 		requireEqual(t, <-second.jobs, "b")
 		second.sendResult("B")
 		first.sendResult("A")

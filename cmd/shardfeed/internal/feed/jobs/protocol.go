@@ -55,7 +55,7 @@ type Job struct {
 	Optional  []string // the per-token columns that a document may omit
 	Keep      []string // the columns listed in pipeline.Packing.Keep
 	Tokens    string   // the token column (pipeline.Packing.Column)
-	Trial     bool     // whether the job runs only to discover the output columns: see WithTrial
+	Trial     bool     // whether the job runs only to discover the output columns: see engine.Rows.IsTrial
 	Origins   bool     // if true, an invalid __input__ is an error, instead of being reported as unknown
 }
 

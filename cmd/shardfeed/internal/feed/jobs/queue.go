@@ -102,8 +102,8 @@ func (q *Queue) IsMainProcessBusy() bool {
 
 // submitAndWait queues message as a job, and blocks until a worker returns the result or ctx is canceled. description
 // identifies the job in error messages.
-func (q *Queue) submitAndWait(ctx context.Context, description string, message ...[]byte) ([]byte, error) {
-	j := &job{ctx: ctx, message: message, description: description, isTrial: isTrial(ctx), result: make(chan []byte, 1)}
+func (q *Queue) submitAndWait(ctx context.Context, description string, isTrial bool, message ...[]byte) ([]byte, error) {
+	j := &job{ctx: ctx, message: message, description: description, isTrial: isTrial, result: make(chan []byte, 1)}
 	q.enqueue(j, false)
 	select {
 	case result := <-j.result:
@@ -141,7 +141,7 @@ func (q *Queue) enqueue(j *job, isRetry bool) {
 }
 
 // tryDequeue assigns the oldest eligible job to worker and returns it. If there is none, it returns a channel that is
-// closed when a job is added. Trial jobs (see WithTrial) go only to worker 0 or the main process, because every
+// closed when a job is added. Trial jobs (see Job.Trial) go only to worker 0 or the main process, because every
 // worker that runs one has to start an extra process.
 func (q *Queue) tryDequeue(worker int) (*job, <-chan struct{}) {
 	q.mu.Lock()

@@ -46,15 +46,6 @@ type Transform struct {
 	types  map[string]batch.Type // the initial type of each output column; used only for packing
 }
 
-type trialKey struct{}
-
-// WithTrial returns a context whose jobs are trials, which run only to discover the transform's output columns. The
-// same rows are sent again in later jobs, so the worker must ensure that a trial does not affect a stateful
-// transform.
-func WithTrial(ctx context.Context) context.Context { return context.WithValue(ctx, trialKey{}, true) }
-
-func isTrial(ctx context.Context) bool { return ctx.Value(trialKey{}) != nil }
-
 // Run implements pipeline.Streaming.Transform. It blocks until a worker has transformed the rows.
 func (t *Transform) Run(ctx context.Context, in engine.Rows) ([]batch.Column, error) {
 	if in.Len() == 0 {
@@ -64,7 +55,7 @@ func (t *Transform) Run(ctx context.Context, in engine.Rows) ([]batch.Column, er
 	if err != nil {
 		return nil, err
 	}
-	message, err := t.Queue.submitAndWait(ctx, t.describeLocation(in, -1), head, payload)
+	message, err := t.Queue.submitAndWait(ctx, t.describeLocation(in, -1), in.IsTrial(), head, payload)
 	if err != nil {
 		return nil, err
 	}
@@ -133,7 +124,7 @@ func (t *Transform) encodeJob(ctx context.Context, in engine.Rows) (head, payloa
 	if err != nil {
 		return nil, nil, err
 	}
-	trial := isTrial(ctx)
+	trial := in.IsTrial()
 	fileOf := func(row int) string {
 		file, _ := in.Origin(row)
 		return file

@@ -55,7 +55,7 @@ func (r *Reader) KeyColumns() []storage.Column {
 
 // Hold reads the rows of step and keeps them in memory. The caller must call Release on the result.
 func (r *Reader) Hold(ctx context.Context, step batch.Step) (*Held, error) {
-	b, step, err := r.ReadReplaced(ctx, step)
+	b, step, err := r.ReadReplaced(ctx, step, nil)
 	if err != nil {
 		return nil, err
 	}

@@ -62,6 +62,7 @@ import (
 	"github.com/shardfeed/shardfeed/internal/base/fault"
 	"github.com/shardfeed/shardfeed/internal/engine"
 	"github.com/shardfeed/shardfeed/internal/rows/imagekind"
+	"github.com/shardfeed/shardfeed/internal/rows/skipping"
 	"github.com/shardfeed/shardfeed/internal/storage"
 	"github.com/shardfeed/shardfeed/internal/value"
 	"github.com/shardfeed/shardfeed/shards/images"
@@ -166,26 +167,27 @@ func (r *Reader) Stats() engine.Stats {
 // Rows reads the rows of step and encodes them as a payload. A bad value, such as a corrupt image, does not make Rows
 // fail; Python raises an exception when it decodes that row.
 //
-// Images in undecodedColumns are sent as files where possible, for a native transform to decode.
-func (r *Reader) Rows(ctx context.Context, step batch.Step, undecodedColumns ...string) ([]byte, error) {
-	return r.readPayload(ctx, step, undecodedColumns, deferNone)
+// Images in undecodedColumns are sent as files where possible, for a native transform to decode. external, if not nil,
+// limits the rows that may replace unreadable ones.
+func (r *Reader) Rows(ctx context.Context, step batch.Step, external *skipping.Sampler, undecodedColumns ...string) ([]byte, error) {
+	return r.readPayload(ctx, step, external, undecodedColumns, deferNone)
 }
 
 // RowsWithDeferredJPEGs is like Rows, but may send JPEG files without decoding or validating them. Use
 // DecodeDeferredJPEG to decode them later.
-func (r *Reader) RowsWithDeferredJPEGs(ctx context.Context, step batch.Step) ([]byte, error) {
-	return r.readPayload(ctx, step, nil, deferUnchecked)
+func (r *Reader) RowsWithDeferredJPEGs(ctx context.Context, step batch.Step, external *skipping.Sampler) ([]byte, error) {
+	return r.readPayload(ctx, step, external, nil, deferUnchecked)
 }
 
-func (r *Reader) readPayload(ctx context.Context, step batch.Step, undecodedColumns []string, mode deferMode) ([]byte, error) {
+func (r *Reader) readPayload(ctx context.Context, step batch.Step, external *skipping.Sampler, undecodedColumns []string, mode deferMode) ([]byte, error) {
 	if r.Buckets() != "" {
 		step.Groups = []int{0, len(step.Samples)} // the step lists rows, not buckets
 	}
 	if r.HasStreams() {
-		return r.readStreamRows(ctx, step, undecodedColumns)
+		return r.readStreamRows(ctx, step, external, undecodedColumns)
 	}
 	e := encoder{Reader: r, undecodedColumns: undecodedColumns, deferMode: mode}
-	offsets, err := e.readAndEncode(ctx, step)
+	offsets, err := e.readAndEncode(ctx, step, external)
 	if err != nil {
 		return nil, err
 	}
@@ -194,8 +196,8 @@ func (r *Reader) readPayload(ctx context.Context, step batch.Step, undecodedColu
 
 // readAndEncode reads the rows of step and pickles them. It returns the start offset of each row in e.pickle,
 // followed by the end offset of the last row.
-func (e *encoder) readAndEncode(ctx context.Context, step batch.Step) (offsets []int, err error) {
-	if e.batch, e.step, err = e.ReadReplaced(ctx, step); err != nil {
+func (e *encoder) readAndEncode(ctx context.Context, step batch.Step, external *skipping.Sampler) (offsets []int, err error) {
+	if e.batch, e.step, err = e.ReadReplaced(ctx, step, external); err != nil {
 		return nil, err
 	}
 	defer e.batch.Release()

@@ -58,7 +58,7 @@ func TestRowImagesMatchPipelineBatches(t *testing.T) {
 		must(t, err)
 		workers.Go(func() {
 			defer want.Release()
-			if got, err := r.Rows(t.Context(), step); err != nil || !bytes.HasPrefix(got, want.Column("image").Data) {
+			if got, err := r.Rows(t.Context(), step, nil); err != nil || !bytes.HasPrefix(got, want.Column("image").Data) {
 				t.Errorf("epoch %d: the pixels differ; error: %v", epoch, err)
 			}
 		})
@@ -69,7 +69,7 @@ func TestRowImagesMatchPipelineBatches(t *testing.T) {
 		if reads == 10_000 {
 			t.Fatal("Stats doesn't count the decoding")
 		}
-		_, err := r.Rows(t.Context(), batch.Step{Samples: []int{0, 1}})
+		_, err := r.Rows(t.Context(), batch.Step{Samples: []int{0, 1}}, nil)
 		must(t, err)
 	}
 }
@@ -99,7 +99,7 @@ func TestCorruptFileErrorsIncludePath(t *testing.T) {
 		}
 		defer r.Close()
 		opened()
-		return r.Rows(t.Context(), batch.Step{Samples: []int{0, 1}})
+		return r.Rows(t.Context(), batch.Step{Samples: []int{0, 1}}, nil)
 	}
 	if payload, err := read(func() {}); !bytes.Contains(payload, []byte("hello")) {
 		t.Fatalf("reading the intact file: got %q, %v; want the text hello", payload, err)
@@ -146,7 +146,7 @@ func TestRowsReturnsEncodedImagesOnRequest(t *testing.T) {
 		r, err := Open(t.Context(), engine.Files(dir, storage.Options{}), cfg)
 		must(t, err)
 		defer r.Close()
-		payload, err := r.Rows(t.Context(), batch.Step{Samples: []int{0}}, files...)
+		payload, err := r.Rows(t.Context(), batch.Step{Samples: []int{0}}, nil, files...)
 		must(t, err)
 		return payload
 	}

@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/rows/skipping"
 )
 
 // Encode encodes an existing batch, such as the input of a stream's transform, as a payload. The batch must have the
@@ -24,7 +25,7 @@ func (r *Reader) Encode(ctx context.Context, rows *batch.Batch, deferJPEGs bool,
 
 // readStreamRows implements Rows for datasets that contain streams. Rows produced by a Python transform are already
 // pickled, so it encodes only the remaining rows, and merges both kinds in the order of step.Samples.
-func (r *Reader) readStreamRows(ctx context.Context, step batch.Step, undecodedColumns []string) ([]byte, error) {
+func (r *Reader) readStreamRows(ctx context.Context, step batch.Step, external *skipping.Sampler, undecodedColumns []string) ([]byte, error) {
 	pickles, err := r.ForeignRows(ctx, step.Samples)
 	if err != nil {
 		return nil, err
@@ -38,7 +39,7 @@ func (r *Reader) readStreamRows(ctx context.Context, step batch.Step, undecodedC
 	}
 	var ends []int
 	if len(stored.Samples) > 0 {
-		if ends, err = e.readAndEncode(ctx, stored); err != nil {
+		if ends, err = e.readAndEncode(ctx, stored, external); err != nil {
 			return nil, err
 		}
 	}

@@ -249,9 +249,6 @@ func newWaitReporter(ctx context.Context, name string, fallback bool) *waitRepor
 // to a cached listing, in which case the stall detector is not notified.
 func (w *waitReporter) reportRetry(ctx context.Context, err error, mayStall bool) {
 	w.hasRetried = true
-	if repeated, ok := ctx.Value(RetriedKey{}).(*atomic.Bool); ok {
-		repeated.Store(true)
-	}
 	why := redact.Text(fmt.Sprintf("%s (%v)", w.name, err))
 	ReportWait(ctx, why)
 	if mayStall {
@@ -331,5 +328,20 @@ func (w *watchedBody) Read(b []byte) (int, error) {
 	return n, err
 }
 
-// RetriedKey is the context key for an *atomic.Bool that Try sets when it retries a request.
-type RetriedKey struct{}
+// Retrier sends the requests of one write, and records whether any was retried. It is safe for concurrent use.
+type Retrier struct{ hasRetried atomic.Bool }
+
+// Try is like the function [Try].
+func (r *Retrier) Try(ctx context.Context, name string, maxFailures int, do func(ctx context.Context) error) error {
+	isRetry := false
+	return Try(ctx, name, maxFailures, func(ctx context.Context) error {
+		if isRetry {
+			r.hasRetried.Store(true)
+		}
+		isRetry = true
+		return do(ctx)
+	})
+}
+
+// HasRetried reports whether a request was sent more than once.
+func (r *Retrier) HasRetried() bool { return r.hasRetried.Load() }

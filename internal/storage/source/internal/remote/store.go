@@ -21,9 +21,9 @@ type Store interface {
 	Page(ctx context.Context, bucket, prefix, delimiter, token string) (Page, error)
 
 	// Put uploads an object, in parts if it is large, with a checksum that the server verifies. It retries each
-	// request with Try. If previous is nil, the object must not exist; otherwise it must still have the version tag
+	// request with retrier. If previous is nil, the object must not exist; otherwise it must still have the version tag
 	// of previous. If that condition fails, the error wraps ErrPreconditionFailed.
-	Put(ctx context.Context, bucket, key string, content *io.SectionReader, previous *File) error
+	Put(ctx context.Context, bucket, key string, content *io.SectionReader, previous *File, retrier *Retrier) error
 
 	// Remove deletes an object. If the object does not exist, it may return a *StatusError with status 404.
 	Remove(ctx context.Context, bucket, key string) error
