@@ -186,7 +186,17 @@ def test_compose_with_self_shuffling_list_matches_python():
 
 
 @pytest.mark.parametrize(
-    ("text", "size"), [("123", 123), ("4GB", 4 * 10**9), ("1.5 MB", 1_500_000), ("2KB", 2000), ("7B", 7)]
+    ("text", "size"),
+    [
+        ("123", 123),
+        ("4GB", 4 * 10**9),
+        ("1.5 MB", 1_500_000),
+        ("2KB", 2000),
+        ("7B", 7),
+        ("10gb", 10 * 10**9),
+        ("10GiB", 10 << 30),
+        ("1.5 mib", 3 << 19),
+    ],
 )
 def test_byte_sizes_accept_unit_suffixes(monkeypatch, text, size):
     monkeypatch.setenv("SHARDFEED_WORKER_BYTES", text)
