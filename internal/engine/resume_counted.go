@@ -109,12 +109,7 @@ func (r resumer) strictResumePosition(c sampler.Cursor) (sampler.Cursor, error) 
 		}
 		c.Order, d.Data = savedOrder, "" // the datasets match, so remove both descriptions
 	}
-	at, err := d.Resume(clampToEpoch(c, d))
-	if err != nil && c.Order != d.Order.String() {
-		// An order's name includes its number of rows, and an older release may have read other rows from these files.
-		err = r.addCompatibilityHint(err)
-	}
-	return at, err
+	return d.Resume(clampToEpoch(c, d))
 }
 
 // resumeFromHistory rebuilds the sampling plan from the history stored in cursor c, such as earlier mixture weights,
@@ -141,7 +136,7 @@ func (r resumer) resumeFromHistory(c sampler.Cursor) (*samplingPlan, sampler.Cur
 			c.Global, data.Global, err)
 	}
 	if err != nil {
-		return nil, c, fmt.Errorf("sampler: the saved state is from a different dataset: %w", r.addCompatibilityHint(err))
+		return nil, c, fmt.Errorf("sampler: the saved state is from a different dataset: %w", err)
 	}
 	plan, err := buildPlan(r.cfg, data, resumed.State)
 	if err == nil && resumed.OldRows > 0 { // the saved epoch finishes with the saved state, on the old files
@@ -158,19 +153,6 @@ func (r resumer) resumeFromHistory(c sampler.Cursor) (*samplingPlan, sampler.Cur
 		at = runstate.EpochPosition{Epoch: at.Epoch + 1}
 	}
 	return r.finishResume(plan, c, at, resumed.Warnings)
-}
-
-// addCompatibilityHint appends an explanation to err if an earlier shardfeed release parsed the dataset's files into
-// different rows, which may be why a checkpoint no longer matches.
-func (r resumer) addCompatibilityHint(err error) error {
-	table := r.firstTable()
-	if table == nil {
-		return err
-	}
-	if advice := table.OldRows(); advice != "" {
-		return fmt.Errorf("%w: %s", err, advice)
-	}
-	return err
 }
 
 // samplePosition converts c to an epoch and a sample offset. The end of an epoch becomes the start of the next one.

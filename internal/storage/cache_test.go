@@ -78,10 +78,9 @@ func TestCacheEvictionPreservesUserFiles(t *testing.T) {
 	}
 }
 
-// A cache entry can be evicted even if it lacks CACHEDIR.TAG and about.json. The first release wrote no CACHEDIR.TAG,
-// and left no about.json if the process was killed.
-func TestUntaggedCacheEntriesAreEvicted(t *testing.T) {
-	for _, without := range []string{"", "CACHEDIR.TAG", "CACHEDIR.TAG about.json"} {
+// A cache entry can be evicted even if it lacks about.json, because its process was killed.
+func TestIncompleteCacheEntriesAreEvicted(t *testing.T) {
+	for _, without := range []string{"", "about.json"} {
 		_, cache, entry := newCacheEntry(t)
 		for name := range strings.FieldsSeq(without) {
 			if err := errors.Join(os.RemoveAll(filepath.Join(entry, name)), os.Chtimes(entry, time.Time{}, time.Unix(1e9, 0))); err != nil {

@@ -1,7 +1,6 @@
 package storage_test
 
 import (
-	"archive/tar"
 	"bytes"
 	"errors"
 	"fmt"
@@ -280,28 +279,4 @@ func TestDeltaIcebergAndHudiMetadataIsChecked(t *testing.T) {
 		{files: "a_0-1_100.parquet a_0-2_200.parquet", texts: hudi, message: "Hudi.*several versions"},
 		{files: "a_0-1_300.parquet", texts: hudi, message: "Hudi.*no commit"},
 	})
-}
-
-// Table.OldRows returns a hint about how earlier releases read a dataset differently. The hint for each of CSV, JSON
-// and tar files must appear exactly once.
-func TestOldRowsReturnsFormatSpecificHint(t *testing.T) {
-	var archive bytes.Buffer
-	w := tar.NewWriter(&archive)
-	if err := errors.Join(w.WriteHeader(&tar.Header{Name: "1.txt"}), w.Close()); err != nil {
-		t.Fatal(err)
-	}
-	for want, dir := range map[string]string{
-		"header=0":       writeTextFiles(t, ".csv", "a\n1\n"),
-		"Options.Orient": writeTextFiles(t, ".json", `{"data": [{"a": 1}]}`),
-		"not adjacent":   writeTextFiles(t, ".tar", archive.String()),
-	} {
-		table, err := storage.Open(dir, storage.Options{Cache: t.TempDir()})
-		if err != nil {
-			t.Fatal(err)
-		}
-		defer table.Close()
-		if got := table.OldRows(); strings.Count(got, want) != 1 {
-			t.Errorf("got %q, want %q once", got, want)
-		}
-	}
 }

@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
 
 	"github.com/shardfeed/shardfeed/internal/base/fault"
 	"github.com/shardfeed/shardfeed/internal/files/cachedir"
@@ -48,7 +47,7 @@ func Open(path string, opts Options) (*Table, error) {
 		unpin()
 		return nil, err
 	}
-	t := &Table{unpin: unpin, oldRowsHint: strings.Join(found.LegacyRowHints, ", and "), snapshot: found.Snapshot}
+	t := &Table{unpin: unpin, snapshot: found.Snapshot}
 	t.version, t.maxLength = computeVersion(rows, found.Files, opts), opts.MaxLength
 	t.origin, t.opened = lazyOrigin(found, opts), opened
 	t.findLoss = (*Table).detectLostFile

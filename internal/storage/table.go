@@ -35,15 +35,14 @@ type Column struct {
 
 // Table provides random access to the rows of a dataset in one or more shards. It is safe for concurrent use.
 type Table struct {
-	rows        mapped.Reader
-	columns     []Column
-	kinds       map[string]string // the Kind of each column by name, for batch.Batch.Kinds
-	traits      traits.Traits
-	unpin       func() // releases the table's cache and storage resources; see cachedir.Pin
-	oldRowsHint string
-	isRemote    bool
-	byClass     bool         // whether the images are stored in one directory per class
-	exact       *exactCopier // may be nil
+	rows     mapped.Reader
+	columns  []Column
+	kinds    map[string]string // the Kind of each column by name, for batch.Batch.Kinds
+	traits   traits.Traits
+	unpin    func() // releases the table's cache and storage resources; see cachedir.Pin
+	isRemote bool
+	byClass  bool         // whether the images are stored in one directory per class
+	exact    *exactCopier // may be nil
 	// openWhole opens the files again with Options.Whole. It is set if rows may have keys that batches lack.
 	openWhole func() (*Table, error)
 
@@ -101,16 +100,6 @@ func (t *Table) Remote() bool { return t.isRemote }
 
 // File implements shards.Table.File.
 func (t *Table) File(row int) string { return t.rows.File(row) }
-
-// OldRows returns a hint to include in the error when a saved position does not match the table. The hint names the
-// path or options that select the rows that an earlier release read from these files. It is "" if all releases
-// read the same rows.
-func (t *Table) OldRows() string {
-	if t.oldRowsHint == "" {
-		return ""
-	}
-	return "an earlier version of shardfeed may have read different rows from these files; to read the same rows, " + t.oldRowsHint
-}
 
 // Follow tells the table the order in which its rows will be read, so that it can prefetch and cache the rows that
 // are needed next. epoch must return the steps of an epoch, omitting the first skip steps, like batch.Plan.Epoch.

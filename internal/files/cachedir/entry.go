@@ -1,7 +1,6 @@
 package cachedir
 
 import (
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -42,13 +41,7 @@ var (
 	copyLayout    = owned.Match(entryFiles + `|((data|\.data\.tmp-\w{8})/)?(\.lock|` + copyFiles + `)?`)
 )
 
-var (
-	entryName  = lazy.Regexp(`^([a-z0-9]+)-[0-9a-f]{16}$`)
-	firstChunk = lazy.Regexp(`^00000/shards(-again)?$`)
-)
-
-// legacyKinds lists the kinds of cache entries created by the first release, which did not write CACHEDIR.TAG files.
-var legacyKinds = []string{copyKind, "arrow", "csv", "idx", "images", "jsonl", "mds", "npy", "npz", "parquet", "tfrecord", "tokens", "webdataset"}
+var entryName = lazy.Regexp(`^([a-z0-9]+)-[0-9a-f]{16}$`)
 
 // Entry describes the cache directory of one dataset.
 type Entry struct {
@@ -77,7 +70,7 @@ func List(root string) (entries []Entry, err error) {
 	return entries, nil
 }
 
-// readEntry returns the cache entry in dir. ok is true only if both the directory's name and its content show that
+// readEntry returns the cache entry in dir. ok is true only if both the directory's name and its CACHEDIR.TAG show that
 // shardfeed created it.
 func readEntry(dir string) (e Entry, ok bool) {
 	name := entryName().FindStringSubmatch(filepath.Base(dir))
@@ -89,10 +82,9 @@ func readEntry(dir string) (e Entry, ok bool) {
 		return e, false
 	}
 	e = Entry{Dir: dir, Used: info.ModTime(), list: decodedLayout.List}
-	isLegacyEntry := isLegacyDecodedEntry
 	switch name[1] {
 	case copyKind:
-		e.list, isLegacyEntry = copyLayout.List, isLegacyCopyEntry
+		e.list = copyLayout.List
 	case rowsKind:
 		e.list = rowsLayout.List
 	case headersKind:
@@ -103,33 +95,7 @@ func readEntry(dir string) (e Entry, ok bool) {
 	}
 	c := e.list(dir)
 	e.Bytes, e.files = c.Bytes, c.Files
-	return e, string(readFileOrNil(dir, tagName)) == tagText || slices.Contains(legacyKinds, name[1]) && isLegacyEntry(dir, c)
-}
-
-// isLegacyDecodedEntry reports whether dir, which has no CACHEDIR.TAG, contains a decoded dataset. It checks
-// about.json or, if that is missing, looks for a decoded chunk. It also accepts a tree of empty directories, which is
-// safe to delete.
-func isLegacyDecodedEntry(dir string, c owned.Contents) bool {
-	if slices.Contains(c.Files, slashpath.Join(dir, metadataName)) {
-		var a struct{ Parts []struct{ Dir string } }
-		return json.Unmarshal(readFileOrNil(dir, metadataName), &a) == nil && len(a.Parts) > 0 && firstChunk().MatchString(a.Parts[0].Dir)
-	}
-	return len(c.Files) == 0 && !c.Foreign || slices.ContainsFunc(c.Files, func(file string) bool {
-		if filepath.Base(file) != "columns.json" {
-			return false
-		}
-		var index struct{ Shards []struct{ CRC32C string } }
-		return json.Unmarshal(readFileOrNil(slashpath.Dir(file), "index.json"), &index) == nil && len(index.Shards) > 0 && index.Shards[0].CRC32C != ""
-	})
-}
-
-// isLegacyCopyEntry reports whether dir, which has no CACHEDIR.TAG, contains a dataset copy: a saved
-// datasets.Dataset, and an about.json that is an empty object.
-func isLegacyCopyEntry(dir string, _ owned.Contents) bool {
-	var state struct {
-		Files []any `json:"_data_files"`
-	}
-	return string(readFileOrNil(dir, metadataName)) == "{}" && json.Unmarshal(readFileOrNil(dir, "state.json"), &state) == nil && state.Files != nil
+	return e, string(readFileOrNil(dir, tagName)) == tagText
 }
 
 // hasKind reports whether the entry's directory name starts with the given kind, such as "rows".

@@ -11,7 +11,6 @@ import (
 	"unicode/utf8"
 
 	"github.com/shardfeed/shardfeed/internal/files/slashpath"
-	"github.com/shardfeed/shardfeed/internal/remote/redact"
 	"github.com/shardfeed/shardfeed/internal/remote/scheme"
 )
 
@@ -108,14 +107,9 @@ func Describe(root string) (all []EntryInfo, err error) {
 	return all, err
 }
 
-// origin reads the entry's source.json. For entries written by the first release, it falls back to about.json.
+// origin reads the entry's source.json. It returns the zero origin if that file is missing.
 func (e Entry) origin() (o origin) {
-	if json.Unmarshal(readFileOrNil(e.Dir, originName), &o) == nil {
-		return o
-	}
-	if json.Unmarshal(readFileOrNil(e.Dir, metadataName), &o) == nil && o.Source != "" {
-		o.Source, o.Version = redact.Path(o.Source), 10
-	}
+	_ = json.Unmarshal(readFileOrNil(e.Dir, originName), &o) // an entry of unknown origin is reported as stale
 	return o
 }
 

@@ -5,7 +5,6 @@ import (
 	"context"
 	"fmt"
 	"slices"
-	"strings"
 
 	"github.com/shardfeed/shardfeed/internal/storage/discover/filelist"
 	"github.com/shardfeed/shardfeed/internal/storage/format"
@@ -55,9 +54,6 @@ type Found struct {
 	Unlisted  []Unlisted
 	// ArraySplits selects the arrays to read in .npz files; see format.Options.
 	ArraySplits []string
-	// LegacyRowHints tells the user how to get the rows that shardfeed's first release read from this path. It is
-	// empty unless those rows may differ from the current ones.
-	LegacyRowHints []string
 	// PartitionTypes holds the types of some Hive partition columns; see format.Options.
 	PartitionTypes map[string]string
 	// Snapshot lets a later search find the same files.
@@ -285,7 +281,6 @@ func (s *search) findInConfig(ctx context.Context, c config, seen map[string]boo
 	if mayHaveMetadata && s.SkipBad > 0 {
 		d.Required = slices.Sorted(slices.Values(s.Columns))
 	}
-	d.LegacyRowHints = s.legacyRowHints(f, allSelected, d.Choice.HasLog)
 	if f.ZippedFolder {
 		return &d, s.selectMembers(ctx, &d, splits, unknownSplit)
 	}
@@ -318,27 +313,4 @@ func (s *search) updateUnread(c config, splits splitFiles, selected, read []sour
 		}
 	}
 	s.unread = slices.Concat(filelist.Subtract(s.unread, c.files), unread)
-}
-
-// legacyRowHints returns advice on how to get the rows that shardfeed's first release read from this path, or nil if
-// the rows are the same. allSelected indicates that no file was excluded by a split or config.
-func (s *search) legacyRowHints(f *format.Format, allSelected, hasLog bool) (hints []string) {
-	if strings.Contains(s.pattern, "**") {
-		hints = append(hints, fmt.Sprintf("open '%s'", strings.ReplaceAll(s.path, "**", "*")))
-	}
-	mayOmitFiles := !allSelected || s.Split != "" || f.HasManifest
-	if s.Split != EveryFile && mayOmitFiles && !hasLog {
-		way := fmt.Sprintf("set Options.Split to %q", EveryFile)
-		if s.Config != "" {
-			way += " without Options.Config"
-		}
-		hints = append(hints, way)
-	}
-	if f.LegacyRowsHint == nil {
-		return hints
-	}
-	if way := f.LegacyRowsHint(s.Format, source.Filter(s.files, func(f *source.File) bool { return isData(*f) })); way != "" {
-		hints = append(hints, way)
-	}
-	return hints
 }

@@ -144,10 +144,6 @@ type Format struct {
 
 	// ExplainsNulls reports whether warning, which the format has issued, describes a likely cause of null values.
 	ExplainsNulls func(warning string) bool
-
-	// LegacyRowsHint returns advice on how to get the rows that shardfeed's first release read from files. It returns
-	// "" if the rows are unchanged.
-	LegacyRowsHint func(opts Options, files []source.File) string
 }
 
 // Always returns true for any files. It can be assigned to Format.Flat and Format.JSON.

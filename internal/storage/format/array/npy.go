@@ -24,15 +24,14 @@ import (
 // A file starts with a magic string, a 2-byte version, the header length, and the header, which is a Python dict
 // literal.
 var NPY = &format.Format{
-	Name:           "npy",
-	Version:        Version,
-	Suffixes:       []string{".npy"},
-	Sniff:          func(head []byte) bool { return bytes.HasPrefix(head, []byte(npyMagic)) },
-	Open:           openNPY,
-	Divide:         groupNPYFiles,
-	Takes:          format.TakesTokens,
-	Flat:           format.Always,
-	LegacyRowsHint: legacyNPYRowsHint,
+	Name:     "npy",
+	Version:  Version,
+	Suffixes: []string{".npy"},
+	Sniff:    func(head []byte) bool { return bytes.HasPrefix(head, []byte(npyMagic)) },
+	Open:     openNPY,
+	Divide:   groupNPYFiles,
+	Takes:    format.TakesTokens,
+	Flat:     format.Always,
 }
 
 const npyMagic = "\x93NUMPY"
@@ -192,11 +191,4 @@ func groupNPYFiles(files []source.File) (groups [][]int) {
 		groups[groupByKey[key]] = append(groups[groupByKey[key]], i)
 	}
 	return groups
-}
-
-func legacyNPYRowsHint(opts format.Options, _ []source.File) string {
-	if opts.Tokens != 0 || opts.Documents {
-		return "omit Options.Tokens and Options.Documents"
-	}
-	return ""
 }

@@ -18,7 +18,6 @@ import (
 	"github.com/shardfeed/shardfeed/internal/files/inflight"
 	"github.com/shardfeed/shardfeed/internal/storage/format"
 	"github.com/shardfeed/shardfeed/internal/storage/ipcfile"
-	"github.com/shardfeed/shardfeed/internal/storage/source"
 )
 
 // Tokens is the format of files that contain a flat sequence of token IDs:
@@ -42,20 +41,18 @@ var Tokens = &format.Format{
 	Takes:                  format.TakesTokens,
 	DefaultTokens:          defaultTokens,
 	Flat:                   format.Always,
-	LegacyRowsHint:         legacyTokenRowsHint,
 }
 
 // RawTokens is the format of the headerless token files that datatrove writes.
 var RawTokens = &format.Format{
-	Name:           "tokens",
-	Version:        Version,
-	Suffixes:       []string{".ds"},
-	Open:           openTokens,
-	ReadsSiblings:  true,
-	Companions:     func(name string) []string { return []string{datatroveIndexName(name)} },
-	Takes:          format.TakesTokens,
-	DefaultTokens:  defaultTokens,
-	LegacyRowsHint: legacyTokenRowsHint,
+	Name:          "tokens",
+	Version:       Version,
+	Suffixes:      []string{".ds"},
+	Open:          openTokens,
+	ReadsSiblings: true,
+	Companions:    func(name string) []string { return []string{datatroveIndexName(name)} },
+	Takes:         format.TakesTokens,
+	DefaultTokens: defaultTokens,
 }
 
 const defaultTokens = 1024
@@ -64,13 +61,6 @@ const defaultTokens = 1024
 func megatronIndexName(name string) string {
 	name = format.TrimCompression(name)
 	return strings.TrimSuffix(name, path.Ext(name)) + ".idx"
-}
-
-func legacyTokenRowsHint(opts format.Options, _ []source.File) string {
-	if opts.Documents && opts.Marker != "last" {
-		return `set Options.Marker to "last"`
-	}
-	return ""
 }
 
 // tokenFile describes a file that contains a flat sequence of token IDs.

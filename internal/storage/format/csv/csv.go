@@ -32,36 +32,29 @@ const csvSuffix, tsvSuffix = ".csv", ".tsv"
 
 // Format reads files with the extension .csv or .tsv.
 var Format = &format.Format{
-	Name:           "csv",
-	Version:        Version,
-	ChecksVersion:  ChecksVersion,
-	Suffixes:       []string{csvSuffix, tsvSuffix},
-	Open:           open,
-	Uncounted:      true,
-	Takes:          format.TakesCSV,
-	Flat:           format.Always,
-	LegacyRowsHint: legacyRowsHint,
+	Name:          "csv",
+	Version:       Version,
+	ChecksVersion: ChecksVersion,
+	Suffixes:      []string{csvSuffix, tsvSuffix},
+	Open:          open,
+	Uncounted:     true,
+	Takes:         format.TakesCSV,
+	Flat:          format.Always,
 }
 
 // ByContent reads CSV files with generic extensions such as .txt, which it recognizes by their content.
 var ByContent = &format.Format{
-	Name:           "csv",
-	Version:        Version,
-	ChecksVersion:  ChecksVersion,
-	Suffixes:       []string{".txt", ".tab", ".data"},
-	Sniff:          looksLikeTable,
-	Open:           open,
-	Uncounted:      true,
-	LastResort:     true,
-	Select:         rejectPlainText,
-	Takes:          format.TakesCSV,
-	Flat:           format.Always,
-	LegacyRowsHint: legacyRowsHint,
-}
-
-func legacyRowsHint(format.Options, []source.File) string {
-	return "set the csv option header=0 for files with a title line or written by Spark, " +
-		"skip_blank_lines=false to keep rows that contain only separators, or quoting=0 for unescaped quotes"
+	Name:          "csv",
+	Version:       Version,
+	ChecksVersion: ChecksVersion,
+	Suffixes:      []string{".txt", ".tab", ".data"},
+	Sniff:         looksLikeTable,
+	Open:          open,
+	Uncounted:     true,
+	LastResort:    true,
+	Select:        rejectPlainText,
+	Takes:         format.TakesCSV,
+	Flat:          format.Always,
 }
 
 // rejectPlainText implements Format.Select. It returns nil if most of the first ten files contain plain text rather

@@ -71,18 +71,8 @@ func newFormat(f format.Format) *format.Format {
 	f.Takes = format.TakesJSON
 	f.JSON = format.Always
 	f.OnlyJSONNests = true
-	f.LegacyRowsHint = legacyRowsHint
 	return &f
 }
-
-func legacyRowsHint(opts format.Options, files []source.File) string {
-	if opts.Orient == "row" || !slices.ContainsFunc(files, func(f source.File) bool { return !jsonlName().MatchString(f.Name) }) {
-		return ""
-	}
-	return `set Options.Orient to "row" if each file was previously read as one row`
-}
-
-var jsonlName = lazy.Regexp(`(?i)\.jsonl[^./]*(\.(gz|zst|bz2|xz|lz4))?$`)
 
 var newline = []byte("\n")
 

@@ -15,7 +15,6 @@ import (
 	"github.com/shardfeed/shardfeed/internal/storage/format"
 	"github.com/shardfeed/shardfeed/internal/storage/format/array"
 	"github.com/shardfeed/shardfeed/internal/storage/format/json"
-	"github.com/shardfeed/shardfeed/internal/storage/source"
 )
 
 // Version is the format.Format.Version of this package's format.
@@ -40,10 +39,6 @@ var Format = &format.Format{
 	JSON:          format.Always,
 	OnlyJSONNests: true,
 	ExplainsNulls: func(warning string) bool { return strings.HasSuffix(warning, firstDotAdvice) },
-	LegacyRowsHint: func(format.Options, []source.File) string {
-		return "use that version if the files of a sample are not adjacent in their archive, " +
-			"because they are now read as one row instead of several"
-	},
 }
 
 func isTar(head []byte) bool {
