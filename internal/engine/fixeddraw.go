@@ -82,8 +82,3 @@ func (q fixedDrawQueries) TakeEpochLimit() (problem string) {
 
 // OmittedRow names a row that no epoch contains because of a fixed draw, or returns "".
 func (q fixedDrawQueries) OmittedRow() (string, error) { return q.data.set.OmittedRow() }
-
-// PropertiesWithAllSelections describes the dataset as the states of v0.12.0 do.
-func (q fixedDrawQueries) PropertiesWithAllSelections() []string {
-	return q.data.set.PropertiesWithAllSelections()
-}

@@ -91,18 +91,3 @@ func readCategories(path string, found *discover.Found, open, opts Options) (map
 	defer rows.Close()
 	return cache.Categories(rows), nil
 }
-
-// noteChangedCodes records a correction if the dataset at path, whose columns v0.12.0 coded on its own, gets other codes
-// from inherited.
-func noteChangedCodes(path string, found *discover.Found, inherited map[string][]string, columns []string, opts Options) {
-	open := opts.forPreview(found).withDefaults()
-	open.Columns = columns
-	own, _ := readCategories(path, found, open, opts) // opening the dataset itself reports the error
-	for column, names := range own {
-		training := inherited[column]
-		if n := min(len(names), len(training)); !slices.Equal(names[:n], training[:n]) {
-			format.NoteCorrection(opts.Context, "the categories now have the codes of the training split")
-			return
-		}
-	}
-}

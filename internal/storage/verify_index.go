@@ -4,20 +4,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"path"
-	"slices"
-	"strings"
 
-	"github.com/shardfeed/shardfeed/internal/base/fault"
-	"github.com/shardfeed/shardfeed/internal/files/slashpath"
-	"github.com/shardfeed/shardfeed/internal/files/splitname"
 	"github.com/shardfeed/shardfeed/internal/storage/cache"
 	"github.com/shardfeed/shardfeed/internal/storage/discover"
 	"github.com/shardfeed/shardfeed/internal/storage/format"
-	"github.com/shardfeed/shardfeed/internal/storage/format/all"
 	"github.com/shardfeed/shardfeed/internal/storage/index"
 	"github.com/shardfeed/shardfeed/internal/storage/retype"
-	"github.com/shardfeed/shardfeed/internal/storage/source"
 )
 
 // verifyIndex reads every data file listed in the index x, and checks that it matches the index.
@@ -54,59 +46,6 @@ func verifyIndex(ctx context.Context, path string, x *index.Index, opts Options,
 		v.reportBad(path, fmt.Errorf("%w; the index needs to be built again", reason))
 	}
 	return v.Verified, nil
-}
-
-// recheckIndexedFiles applies the current rules for selecting files to an index of v0.12.0 or earlier. It returns the
-// reasons why a new index would be refused, or would omit some of the files or label them differently.
-func recheckIndexedFiles(ctx context.Context, x *index.Index) (reasons []error) {
-	numbers := make([]int, x.NumListed())
-	for i := range numbers {
-		numbers[i] = i
-	}
-	files, err := x.Located.Files(ctx, numbers)
-	if err != nil {
-		return []error{err}
-	}
-	dir := files[0].Root
-	isElsewhere := func(f source.File) bool { return f.Root != dir || f.Root == f.Name }
-	isOneArchive := len(files) == 1 && all.Lookup(x.Format).ZippedFolder // naming it settles nothing about its members
-	if !isOneArchive && slices.ContainsFunc(files, isElsewhere) {        // the index does not record its pattern, so only its warnings can tell
-		if x.Options.Split == discover.EveryFile {
-			return nil
-		}
-		for _, warning := range slices.Concat(x.Numbering, x.FileWarnings) {
-			reasons = append(reasons, errors.New(warning))
-		}
-		return reasons
-	}
-
-	// An index of samples records the parent of their classes, which may lie below the path that it was built from.
-	if name := path.Base(dir); x.Options.NoClasses && x.Options.Split != "" && splitname.HasAny(name) && splitname.Topic(name) != "" {
-		dir = slashpath.Dir(dir) // the split may have been selected by the name of a class, such as bullet_train
-	}
-	quiet, warnings := format.CollectWarnings(ctx)
-	opts := discover.Options{Split: x.Options.Split, Config: x.Options.Config, Format: x.Options.Options, Unread: func(string) {}}
-	opts.Indexing, opts.SkipBad = true, x.Options.SkipBad
-	found, err := discover.Find(quiet, dir, opts)
-	if err != nil && !errors.Is(err, format.ErrDoubt) && all.Lookup(x.Format).Folder { // dir may lie inside the split
-		opts.Split, opts.Config = "", ""
-		found, err = discover.Find(quiet, dir, opts)
-	}
-	if _, hasSplits := errors.AsType[*discover.SplitError](err); hasSplits || fault.KindOf(err) == fault.BadOption {
-		return []error{errors.New(strings.TrimPrefix(err.Error(), "shards: "))}
-	} else if err != nil { // for example, a web server cannot list a directory
-		format.Warn(ctx, fmt.Sprintf("cannot check whether the index has the right files of %s: %v", dir, err))
-		return nil
-	}
-	isSelected := map[string]bool{}
-	for _, f := range found.Files {
-		isSelected[f.Name] = true
-	}
-	hasSameFiles := len(found.Files) == len(files) && !slices.ContainsFunc(files, func(f source.File) bool { return !isSelected[f.Name] })
-	if hasSameFiles && found.Members == nil && slices.Equal(found.Classes, x.Options.Classes) {
-		return nil // any correction concerns files that were added later
-	}
-	return correctionErrors(warnings())
 }
 
 // correctionErrors returns an error for each correction among the warnings about the files of an old index.

@@ -37,21 +37,6 @@ func asLabels(d images.Decoder, own Options) images.Decoder {
 // masksCorrection is the element of BatchDecoder.Corrections for the masks that are recognized by name and channels.
 const masksCorrection = "a column of segmentation masks is now read as labels instead of colors"
 
-// hasCorrectedMaskRows reports whether v0.12.0 converted or interpolated a mask that is now recognized. It is for
-// shards.Options.Whole, with which the masks were left intact under all other options.
-func hasCorrectedMaskRows(cfg Config, columns []storage.Column, decoders map[string]images.Decoder) (bool, error) {
-	for _, c := range columns {
-		d, isDecoded := decoders[c.Name]
-		wasAltered := d.Planar || d.Type.Size() > 1 || d.Interpolation != "" && interpolates(d)
-		if isDecoded && wasAltered && mayBeLabels(c, d) {
-			if isMask, err := cfg.HasOneChannel(c.Name); isMask || err != nil {
-				return isMask, err
-			}
-		}
-	}
-	return false, nil
-}
-
 // withMasksFollowingImage returns options in which the masks without an entry in o.Columns get the size, crop and flip
 // of the primary image's entry. The top-level options would leave them behind.
 func (o Options) withMasksFollowingImage(columns []storage.Column) Options {

@@ -105,24 +105,6 @@ func (s State) formatPaths() string {
 	return strings.Join(paths, ", ")
 }
 
-// checkReleasedFiles compares a source's files with a state from before v0.13.0. It returns an error if both the files
-// and their paths differ. If only the files differ, it just warns, since they may have been rewritten with the same
-// rows.
-func (r *reconciler) checkReleasedFiles(id int, saved, current Source, set *view.Set) error {
-	filesChanged := saved.Files.differsFrom(set) // files appended after the saved ones do not count
-	if !filesChanged {
-		return nil
-	}
-	if hasMoved(saved, current) {
-		return fmt.Errorf("%s refers to different files than when the state was saved (saved: %s, current: %s); "+
-			"restore the original path, and add the different data to the mixture as a new source",
-			saved.label(id), strings.Join(saved.Paths, ", "), strings.Join(current.Paths, ", "))
-	}
-	r.warnInexact("the files of %s have changed since the state was saved; "+
-		"resuming on the assumption that they contain the same rows", saved.label(id))
-	return nil
-}
-
 // warnIfMoved warns if the path of a source without a fingerprint has changed since the checkpoint. Moving data is
 // allowed, so it warns only if the run reads several paths, which could have been swapped by mistake. label names the
 // source in the warning.

@@ -78,7 +78,7 @@ type restartMethod int
 const (
 	noRestart         restartMethod = iota
 	fromPendingInputs               // read only the undelivered input rows (restart.go)
-	atNextWindow                    // skip the current window of shuffled rows, since an old release saved no pending input lists (legacy.go)
+	atNextWindow                    // skip the current window of shuffled rows, since an old release saved no pending input lists (migrate.go)
 	fromEstimate                    // guess the position, since the lane's bookmarks are missing (estimate.go)
 )
 

@@ -74,7 +74,7 @@ func (s *Stream) hashedColumns(output *transformOutput) []batch.Column {
 		//  3. The columns of Packing.Keep. They are large, and may have pixels that another decoder rounds differently.
 		return output.columns[:s.numTokenColumns()-s.numLateColumns]
 	case s.Transform == nil && s.Traits().Moves != nil:
-		// The reader has reordered the columns, but hashes use the order in the file: see columnorder.go.
+		// The reader has reordered the columns, but hashes use the order in the file: see hashorder.go.
 		output.storedOrderOnce.Do(func() { output.storedOrder = s.restoreStoredOrder(output.columns) })
 		return output.storedOrder
 	}

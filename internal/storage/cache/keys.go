@@ -2,7 +2,6 @@ package cache
 
 import (
 	"context"
-	"errors"
 	"slices"
 	"strings"
 
@@ -45,28 +44,4 @@ func FindKeys(ctx context.Context, path string, x *index.Index, opts Options, ty
 	}
 	read, err := readKeys(ctx, path, x, opts, nested)
 	return format.MergeKeys(keys, slices.Concat(read, nested)), err
-}
-
-// readKeys reads rows of an indexed dataset until every JSON key in wanted has appeared, and returns all keys seen up
-// to that point.
-func readKeys(ctx context.Context, path string, x *index.Index, opts Options, wanted []format.Key) (keys []format.Key, err error) {
-	errFoundAll := errors.New("internal error: the signal to stop searching for nested fields was not handled")
-	opts.Skipped = nil
-	ctx, parts, err := IndexedParts(ctx, path, x, opts)
-	for len(parts) > 0 && (err == nil || errors.Is(err, format.ErrAgain)) {
-		err = parts[0].Read(ctx, func(columns []format.Column) error {
-			keys = format.MergeKeys(keys, format.KeysOf(columns))
-			if keys == nil || len(format.MergeKeys(keys, wanted)) == len(keys) {
-				return errFoundAll
-			}
-			return nil
-		})
-		if err == nil {
-			parts = parts[1:]
-		}
-	}
-	if errors.Is(err, errFoundAll) {
-		return keys, nil
-	}
-	return keys, err
 }

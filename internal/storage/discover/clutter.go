@@ -1,73 +1,13 @@
 package discover
 
 import (
-	"context"
-	"fmt"
-	"maps"
-	"path"
-	"slices"
 	"strings"
 
 	"github.com/shardfeed/shardfeed/internal/files/clutter"
-	"github.com/shardfeed/shardfeed/internal/storage/format"
-	"github.com/shardfeed/shardfeed/internal/storage/format/folder"
 	"github.com/shardfeed/shardfeed/internal/storage/source"
 )
 
 // findClutter returns the clutter in the path of f below the dataset's directory.
 func (s *search) findClutter(f *source.File) clutter.Match {
 	return clutter.Find(strings.TrimPrefix(f.Name, s.base))
-}
-
-// noteSkippedClutter records a correction if v0.12.0 read some of the clutter that the listing has skipped, along with
-// the selected files of config c.
-func (s *search) noteSkippedClutter(ctx context.Context, c config, f *format.Format, selected []source.File) {
-	if len(s.clutter) == 0 || f.HasManifest || s.common.Manifests.ByDir[s.files[0].Root] != nil {
-		return
-	}
-	exts := extsOf(selected)
-	hasMetadata := f.Folder && folder.HasMetadata(selected)
-	readsAnyExt := s.Format.Format != "" && !s.isDir
-	wasRead := func(file source.File) bool {
-		name, rel := path.Base(file.Name), s.relPath(file)
-		switch {
-		case wasAlwaysSkipped(file):
-			return false
-		case hasMetadata:
-			return strings.HasPrefix(name, "metadata.") && exts[format.Ext(name)] && s.maySelect(rel, []config{c})
-		case f.Folder:
-			return f.HasRows(name) && format.IsMediaFile(name) && s.maySelect(rel, []config{c})
-		}
-		return (readsAnyExt || exts[format.Ext(name)]) && s.maySelect(rel, []config{c})
-	}
-	if i := slices.IndexFunc(s.clutter, wasRead); i >= 0 {
-		format.NoteCorrection(ctx, fmt.Sprintf("clutter such as %s is no longer read", s.clutter[i].Name))
-	}
-}
-
-// wasAlwaysSkipped reports whether v0.12.0 skipped a piece of clutter too.
-func wasAlwaysSkipped(file source.File) bool {
-	name := path.Base(file.Name)
-	return file.Hidden || file.Size == 0 || format.IsAuxiliary(name) || name == "Thumbs.db" || name == "desktop.ini"
-}
-
-// noteClutterClasses records a correction if v0.12.0 gave the selected classes other labels than they have in classes,
-// because it took clutter in the training split for a class.
-func (c classSets) noteClutterClasses(ctx context.Context, classes []string) {
-	before, example := c, ""
-	before.train = maps.Clone(c.train)
-	for _, file := range c.trainingClutter {
-		if wasAlwaysSkipped(file) || !format.IsMediaFile(file.Name) {
-			continue
-		}
-		for root := range c.trainingRoots {
-			below, isBelow := strings.CutPrefix(file.Name, strings.TrimPrefix(root+"/", "./"))
-			if class, _, ok := strings.Cut(below, "/"); isBelow && ok && !before.train[class] {
-				before.train[class], example = true, file.Name
-			}
-		}
-	}
-	if example != "" && !c.haveSameLabels(classes, before.order(before.spellings())) {
-		format.NoteCorrection(ctx, fmt.Sprintf("clutter such as %s is no longer a class of the training split", example))
-	}
 }

@@ -235,26 +235,6 @@ func (s *search) improveGuess(g splitGuess, data dataListing) (better splitGuess
 	return g, ""
 }
 
-// noteOtherSelection records a correction if Options.Split selects different rows or labels from after than from before.
-func (s *search) noteOtherSelection(ctx context.Context, before, after splitFiles, data dataListing, reason string) {
-	if s.Split == "" {
-		return // all files are read as before, or the dataset is refused
-	}
-	was, errBefore := s.selectSplits(before)
-	is, errAfter := s.selectSplits(after)
-	if errBefore != nil || errAfter != nil {
-		return
-	}
-	// Split directories are no longer classes, or the labels follow a training split that was not recognized.
-	hadOtherLabels := data.filePerSample && s.isDir && (s.Split == allSplits || before["train"] == nil)
-	isSameRow := func(a, b source.File) bool { return a.Name == b.Name }
-	isRowFile := filelist.AddNames(nil, data.rowFiles)
-	hasRows := func(f *source.File) bool { return isRowFile[f.Name] }
-	if hadOtherLabels || !slices.EqualFunc(source.Filter(was, hasRows), source.Filter(is, hasRows), isSameRow) {
-		format.NoteCorrection(ctx, reason)
-	}
-}
-
 // checkUnassigned raises a doubt if no split is selected, and the only split of g is a validation or test split beside
 // files that belong to no split.
 func (s *search) checkUnassigned(g splitGuess, data dataListing) error {

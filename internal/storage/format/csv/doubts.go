@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/shardfeed/shardfeed/internal/base/fault"
 	"github.com/shardfeed/shardfeed/internal/base/lazy"
 	"github.com/shardfeed/shardfeed/internal/storage/format"
 )
@@ -54,15 +53,6 @@ func (t *rowReader) checkStructure(ctx context.Context) error {
 	return nil
 }
 
-// noteCorrection records that v0.12.0 found another number of rows in the file. It fails if an index has that number.
-func (t *rowReader) noteCorrection(ctx context.Context, reason string) error {
-	if t.csv.set.isOldIndex {
-		return t.File.Err(fault.Optionf("the index has the wrong number of rows, because %s; build the index again", reason))
-	}
-	format.NoteCorrection(ctx, reason)
-	return nil
-}
-
 const textAdvice = `set Options.Format to "text" to read each line as one row`
 
 // specialToken matches a tokenizer's special token, such as <|endoftext|>.
@@ -72,17 +62,6 @@ var specialToken = lazy.Regexp(`<\|\w+\|>`)
 func (h fileHead) splitsSpecialToken(separator byte) bool {
 	firstLine, _, _ := bytes.Cut(bytes.TrimSpace(h.text), newline)
 	return separator == '|' && specialToken().Match(firstLine) && !bytes.ContainsRune(specialToken().ReplaceAll(firstLine, nil), '|')
-}
-
-// WasMistakenForTable reports whether v0.12.0 read the text that begins with head as a table, because every line has a
-// special token.
-func WasMistakenForTable(head []byte) bool {
-	if !bytes.Contains(head, []byte("<|")) || bytes.Contains(head, []byte("| ")) {
-		return false
-	}
-	h := newHead(head)
-	separator, allMatch := guessSeparator(h)
-	return allMatch && h.splitsSpecialToken(separator)
 }
 
 // isFormatGuessed reports whether the file is read as CSV only because of its contents.

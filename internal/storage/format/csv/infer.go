@@ -2,8 +2,6 @@ package csv
 
 import (
 	"context"
-
-	"github.com/shardfeed/shardfeed/internal/storage/format"
 )
 
 // inferColumnType returns the rules for parsing a column whose values have the traits all. A value that would have given
@@ -29,15 +27,4 @@ func (t *rowReader) inferColumnType(ctx context.Context, name string, all traits
 		c.isTwoDigits = c.typ == typeInt && all&hasLeadingZeros != 0
 	}
 	return c
-}
-
-// noteChangedType records a correction if v0.12.0 gave another type to a column whose values have the traits all.
-func (t *rowReader) noteChangedType(ctx context.Context, name string, all traits) {
-	switch typ := all.fieldType(); {
-	case t.csv.set.textColumns[name] && !t.csv.set.mode.Streamed: // another file has always made the column text
-	case typ != typeText && all.isPaddedID():
-		format.NoteCorrection(ctx, "a CSV column of zero-padded IDs such as 007 is now text")
-	case typ == typeFloat && all&hasComma != 0 && t.notation.decimal == 0 && t.separator == '\t':
-		format.NoteCorrection(ctx, "a column with decimal commas between tabs now contains numbers")
-	}
 }

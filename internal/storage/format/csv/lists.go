@@ -1,7 +1,6 @@
 package csv
 
 import (
-	"slices"
 	"strconv"
 	"strings"
 
@@ -50,30 +49,3 @@ func unescapeSetting(text string) string {
 
 // IsDict reports whether the value of a setting is a Python dict, which no setting supports.
 func IsDict(value string) bool { return dictLiteral().MatchString(value) }
-
-// NullsRevision returns 1 if the na_values in settings may select other fields than they did up to v0.10, and 0
-// otherwise. An index includes a nonzero revision in its key, so that running shardfeed index again rebuilds it.
-func NullsRevision(settings map[string]string) int {
-	items, _ := parseList(settings["na_values"])
-	hasNumbers := slices.ContainsFunc(items, func(item string) bool { return isNumericField([]byte(item)) })
-	if hasNumbers || WereNullsMisread(settings) {
-		return 1
-	}
-	return 0
-}
-
-// WereNullsMisread reports whether releases up to v0.10 took the na_values in settings for different strings. They
-// split lists at every comma, kept escapes and spaces, and ignored dicts.
-func WereNullsMisread(settings map[string]string) bool {
-	value := settings["na_values"]
-	items, isList := parseList(value)
-	oldItems := []string{value}
-	if isList {
-		oldItems = strings.FieldsFunc(value[1:len(value)-1], func(r rune) bool { return r == ',' })
-		for i, item := range oldItems {
-			oldItems[i] = strings.Trim(strings.TrimSpace(item), `'"`)
-		}
-	}
-	isSame := func(old, item string) bool { return old == strings.TrimSpace(item) }
-	return IsDict(value) || !slices.EqualFunc(oldItems, items, isSame)
-}

@@ -61,15 +61,6 @@ func parseOptions(given map[string]string) (*options, error) {
 // anyWhitespace is the value of the setting sep that stands for any run of spaces and tabs, as in pandas.
 const anyWhitespace = `\s+`
 
-// SeparatorRevision returns 1 if the separator in settings may give other fields than it did up to v0.11, which did not
-// split at tabs, and 0 otherwise. A nonzero revision is part of the keys of cache entries, write jobs and indexes.
-func SeparatorRevision(settings map[string]string) int {
-	if settings["sep"] == anyWhitespace {
-		return 1
-	}
-	return 0
-}
-
 // Agree reports whether stored has each setting in given, with the same meaning. The spelling may differ, as it does
 // between Python and the command.
 func Agree(given, stored map[string]string) bool {

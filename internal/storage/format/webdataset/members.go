@@ -182,13 +182,6 @@ func splitMemberName(name string) (key, column string) {
 	return "", ""
 }
 
-// noteClutter records the correction for omitting m, if v0.12.0 read it.
-func (m *tarMember) noteClutter(ctx context.Context) {
-	if m.kind == tar.TypeReg && m.segment == 0 {
-		format.NoteCorrection(ctx, "clutter in a tar archive, such as Thumbs.db or README.txt, is no longer read")
-	}
-}
-
 // assignToSample sets m.column, and m.key or m.captionKey, unless m belongs to no sample.
 func (m *tarMember) assignToSample(ctx context.Context) {
 	key, column := splitMemberName(m.name)

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"strings"
 
 	"github.com/shardfeed/shardfeed/internal/encoding/stabletext"
 	"github.com/shardfeed/shardfeed/internal/engine/view"
@@ -71,4 +72,22 @@ func (f releasedFiles) differsFrom(s *view.Set) bool {
 	}
 	bothHaveExcerpts := f.Excerpt != "" && other.Excerpt != ""
 	return bothHaveExcerpts && f.Excerpt != other.Excerpt
+}
+
+// checkReleasedFiles compares a source's files with a state from before v0.13.0. It returns an error if both the files
+// and their paths differ. If only the files differ, it just warns, since they may have been rewritten with the same
+// rows.
+func (r *reconciler) checkReleasedFiles(id int, saved, current Source, set *view.Set) error {
+	filesChanged := saved.Files.differsFrom(set) // files appended after the saved ones do not count
+	if !filesChanged {
+		return nil
+	}
+	if hasMoved(saved, current) {
+		return fmt.Errorf("%s refers to different files than when the state was saved (saved: %s, current: %s); "+
+			"restore the original path, and add the different data to the mixture as a new source",
+			saved.label(id), strings.Join(saved.Paths, ", "), strings.Join(current.Paths, ", "))
+	}
+	r.warnInexact("the files of %s have changed since the state was saved; "+
+		"resuming on the assumption that they contain the same rows", saved.label(id))
+	return nil
 }

@@ -1,0 +1,43 @@
+package cache
+
+import (
+	"context"
+	"errors"
+	"maps"
+
+	"github.com/shardfeed/shardfeed/internal/storage/format"
+	"github.com/shardfeed/shardfeed/internal/storage/index"
+)
+
+// This file completes the indexes of earlier releases, and recognizes options that they applied differently.
+
+// NoteFillCorrection records a correction if ReadOptions gives a fill value another hash code than it had in v0.12.0.
+func (o Options) NoteFillCorrection(ctx context.Context, f *format.Format) {
+	if !maps.Equal(o.ReadOptions(f).FillText, o.Read.FillText) {
+		format.NoteCorrection(ctx, "in a CSV column, fill values such as 12.0 and True now have the hash codes of 12 and true")
+	}
+}
+
+// readKeys reads rows of an indexed dataset until every JSON key in wanted has appeared, and returns all keys seen up
+// to that point.
+func readKeys(ctx context.Context, path string, x *index.Index, opts Options, wanted []format.Key) (keys []format.Key, err error) {
+	errFoundAll := errors.New("internal error: the signal to stop searching for nested fields was not handled")
+	opts.Skipped = nil
+	ctx, parts, err := IndexedParts(ctx, path, x, opts)
+	for len(parts) > 0 && (err == nil || errors.Is(err, format.ErrAgain)) {
+		err = parts[0].Read(ctx, func(columns []format.Column) error {
+			keys = format.MergeKeys(keys, format.KeysOf(columns))
+			if keys == nil || len(format.MergeKeys(keys, wanted)) == len(keys) {
+				return errFoundAll
+			}
+			return nil
+		})
+		if err == nil {
+			parts = parts[1:]
+		}
+	}
+	if errors.Is(err, errFoundAll) {
+		return keys, nil
+	}
+	return keys, err
+}

@@ -1,0 +1,81 @@
+package csv
+
+import (
+	"bytes"
+	"context"
+	"slices"
+	"strings"
+
+	"github.com/shardfeed/shardfeed/internal/base/fault"
+	"github.com/shardfeed/shardfeed/internal/storage/format"
+)
+
+// This file recognizes the settings and files that earlier releases read differently, so that their indexes and saved
+// positions are not applied to other rows.
+
+// NullsRevision returns 1 if the na_values in settings may select other fields than they did up to v0.10, and 0
+// otherwise. An index includes a nonzero revision in its key, so that running shardfeed index again rebuilds it.
+func NullsRevision(settings map[string]string) int {
+	items, _ := parseList(settings["na_values"])
+	hasNumbers := slices.ContainsFunc(items, func(item string) bool { return isNumericField([]byte(item)) })
+	if hasNumbers || WereNullsMisread(settings) {
+		return 1
+	}
+	return 0
+}
+
+// WereNullsMisread reports whether releases up to v0.10 took the na_values in settings for different strings. They
+// split lists at every comma, kept escapes and spaces, and ignored dicts.
+func WereNullsMisread(settings map[string]string) bool {
+	value := settings["na_values"]
+	items, isList := parseList(value)
+	oldItems := []string{value}
+	if isList {
+		oldItems = strings.FieldsFunc(value[1:len(value)-1], func(r rune) bool { return r == ',' })
+		for i, item := range oldItems {
+			oldItems[i] = strings.Trim(strings.TrimSpace(item), `'"`)
+		}
+	}
+	isSame := func(old, item string) bool { return old == strings.TrimSpace(item) }
+	return IsDict(value) || !slices.EqualFunc(oldItems, items, isSame)
+}
+
+// SeparatorRevision returns 1 if the separator in settings may give other fields than it did up to v0.11, which did not
+// split at tabs, and 0 otherwise. A nonzero revision is part of the keys of cache entries, write jobs and indexes.
+func SeparatorRevision(settings map[string]string) int {
+	if settings["sep"] == anyWhitespace {
+		return 1
+	}
+	return 0
+}
+
+// noteCorrection records that v0.12.0 found another number of rows in the file. It fails if an index has that number.
+func (t *rowReader) noteCorrection(ctx context.Context, reason string) error {
+	if t.csv.set.isOldIndex {
+		return t.File.Err(fault.Optionf("the index has the wrong number of rows, because %s; build the index again", reason))
+	}
+	format.NoteCorrection(ctx, reason)
+	return nil
+}
+
+// WasMistakenForTable reports whether v0.12.0 read the text that begins with head as a table, because every line has a
+// special token.
+func WasMistakenForTable(head []byte) bool {
+	if !bytes.Contains(head, []byte("<|")) || bytes.Contains(head, []byte("| ")) {
+		return false
+	}
+	h := newHead(head)
+	separator, allMatch := guessSeparator(h)
+	return allMatch && h.splitsSpecialToken(separator)
+}
+
+// noteChangedType records a correction if v0.12.0 gave another type to a column whose values have the traits all.
+func (t *rowReader) noteChangedType(ctx context.Context, name string, all traits) {
+	switch typ := all.fieldType(); {
+	case t.csv.set.textColumns[name] && !t.csv.set.mode.Streamed: // another file has always made the column text
+	case typ != typeText && all.isPaddedID():
+		format.NoteCorrection(ctx, "a CSV column of zero-padded IDs such as 007 is now text")
+	case typ == typeFloat && all&hasComma != 0 && t.notation.decimal == 0 && t.separator == '\t':
+		format.NoteCorrection(ctx, "a column with decimal commas between tabs now contains numbers")
+	}
+}

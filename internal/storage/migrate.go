@@ -1,0 +1,113 @@
+package storage
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"path"
+	"slices"
+	"strings"
+
+	"github.com/shardfeed/shardfeed/internal/base/fault"
+	"github.com/shardfeed/shardfeed/internal/files/slashpath"
+	"github.com/shardfeed/shardfeed/internal/files/splitname"
+	"github.com/shardfeed/shardfeed/internal/storage/cache"
+	"github.com/shardfeed/shardfeed/internal/storage/discover"
+	"github.com/shardfeed/shardfeed/internal/storage/format"
+	"github.com/shardfeed/shardfeed/internal/storage/format/all"
+	"github.com/shardfeed/shardfeed/internal/storage/index"
+	"github.com/shardfeed/shardfeed/internal/storage/source"
+)
+
+// This file handles the indexes of v0.12.0 and earlier, and recognizes datasets that those releases read differently.
+// See format.NoteCorrection.
+
+// noteChangedCodes records a correction if the dataset at path, whose columns v0.12.0 coded on its own, gets other codes
+// from inherited.
+func noteChangedCodes(path string, found *discover.Found, inherited map[string][]string, columns []string, opts Options) {
+	open := opts.forPreview(found).withDefaults()
+	open.Columns = columns
+	own, _ := readCategories(path, found, open, opts) // opening the dataset itself reports the error
+	for column, names := range own {
+		training := inherited[column]
+		if n := min(len(names), len(training)); !slices.Equal(names[:n], training[:n]) {
+			format.NoteCorrection(opts.Context, "the categories now have the codes of the training split")
+			return
+		}
+	}
+}
+
+// noteFirstBlockCorrections decodes the first block of the indexed files, and records its corrections. Other blocks are
+// decoded on demand, which is too late to reject a saved position. Invalid data is reported when its rows are read.
+func noteFirstBlockCorrections(ctx context.Context, path string, x *index.Index, o cache.Options) error {
+	o.Skipped = nil
+	partContext, parts, err := cache.IndexedParts(ctx, path, x, o)
+	first := slices.IndexFunc(parts, func(p format.Part) bool { return p.Rows > 0 })
+	if err != nil || first < 0 {
+		return err
+	}
+	quiet, warnings := format.CollectWarnings(partContext)
+	stop := errors.New("the first block has been decoded")
+	if err := parts[first].Read(quiet, func([]format.Column) error { return stop }); fault.IsTransient(err) {
+		return err
+	}
+	for _, warning := range warnings() {
+		if reason, ok := format.CutCorrection(warning); ok {
+			format.NoteCorrection(ctx, reason)
+		}
+	}
+	return nil
+}
+
+// recheckIndexedFiles applies the current rules for selecting files to an index of v0.12.0 or earlier. It returns the
+// reasons why a new index would be refused, or would omit some of the files or label them differently.
+func recheckIndexedFiles(ctx context.Context, x *index.Index) (reasons []error) {
+	numbers := make([]int, x.NumListed())
+	for i := range numbers {
+		numbers[i] = i
+	}
+	files, err := x.Located.Files(ctx, numbers)
+	if err != nil {
+		return []error{err}
+	}
+	dir := files[0].Root
+	isElsewhere := func(f source.File) bool { return f.Root != dir || f.Root == f.Name }
+	isOneArchive := len(files) == 1 && all.Lookup(x.Format).ZippedFolder // naming it settles nothing about its members
+	if !isOneArchive && slices.ContainsFunc(files, isElsewhere) {        // the index does not record its pattern, so only its warnings can tell
+		if x.Options.Split == discover.EveryFile {
+			return nil
+		}
+		for _, warning := range slices.Concat(x.Numbering, x.FileWarnings) {
+			reasons = append(reasons, errors.New(warning))
+		}
+		return reasons
+	}
+
+	// An index of samples records the parent of their classes, which may lie below the path that it was built from.
+	if name := path.Base(dir); x.Options.NoClasses && x.Options.Split != "" && splitname.HasAny(name) && splitname.Topic(name) != "" {
+		dir = slashpath.Dir(dir) // the split may have been selected by the name of a class, such as bullet_train
+	}
+	quiet, warnings := format.CollectWarnings(ctx)
+	opts := discover.Options{Split: x.Options.Split, Config: x.Options.Config, Format: x.Options.Options, Unread: func(string) {}}
+	opts.Indexing, opts.SkipBad = true, x.Options.SkipBad
+	found, err := discover.Find(quiet, dir, opts)
+	if err != nil && !errors.Is(err, format.ErrDoubt) && all.Lookup(x.Format).Folder { // dir may lie inside the split
+		opts.Split, opts.Config = "", ""
+		found, err = discover.Find(quiet, dir, opts)
+	}
+	if _, hasSplits := errors.AsType[*discover.SplitError](err); hasSplits || fault.KindOf(err) == fault.BadOption {
+		return []error{errors.New(strings.TrimPrefix(err.Error(), "shards: "))}
+	} else if err != nil { // for example, a web server cannot list a directory
+		format.Warn(ctx, fmt.Sprintf("cannot check whether the index has the right files of %s: %v", dir, err))
+		return nil
+	}
+	isSelected := map[string]bool{}
+	for _, f := range found.Files {
+		isSelected[f.Name] = true
+	}
+	hasSameFiles := len(found.Files) == len(files) && !slices.ContainsFunc(files, func(f source.File) bool { return !isSelected[f.Name] })
+	if hasSameFiles && found.Members == nil && slices.Equal(found.Classes, x.Options.Classes) {
+		return nil // any correction concerns files that were added later
+	}
+	return correctionErrors(warnings())
+}
