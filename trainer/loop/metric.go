@@ -44,8 +44,7 @@ func meanLoss(s nn.Score) float64 {
 	return s.MeanLoss()
 }
 
-// accuracyName is the name of the Accuracy metric. Checkpoints store it as "", for compatibility with older releases,
-// which saved the accuracy without a metric name.
+// accuracyName is the name of the Accuracy metric. Checkpoints store it as "".
 const accuracyName = "accuracy"
 
 func (r *Run) checkBest() error {
@@ -77,8 +76,7 @@ func readMetricHistory(dir string) (r metricHistory, err error) {
 		if err != nil {
 			return r, err
 		}
-		// Ignore an accuracy of 0, which older releases saved for regression models.
-		if c.Metric == nil || c.MetricName == "" && *c.Metric == 0 {
+		if !hasMetric(c) {
 			continue
 		}
 		r.isClassifier = r.isClassifier || c.MetricName == ""

@@ -31,10 +31,10 @@ type Start struct {
 type pendingWork int
 
 const (
-	nothingPending        pendingWork = iota
-	pendingEvaluation                 // the final evaluation of a run that ended mid-epoch
-	pendingEpochEnd                   // evaluation and OnEpoch for the epoch before Start.At
-	pendingLegacyEpochEnd             // a legacy checkpoint with no notes or metric; means pendingEpochEnd if Run.Test is set
+	nothingPending    pendingWork = iota
+	pendingEvaluation             // the final evaluation of a run that ended mid-epoch
+	pendingEpochEnd               // evaluation and OnEpoch for the epoch before Start.At
+	pendingUnknown                // the checkpoint does not say whether its epoch was evaluated; means pendingEpochEnd if Run.Test is set
 )
 
 // TotalUpdates returns the number of updates at the end of the last epoch,
@@ -161,8 +161,8 @@ func (s Start) pendingWorkAt(c checkpoint.Checkpoint) pendingWork {
 		return nothingPending
 	case s.Saved.Step > 0 || c.Notes[epochEndNote] == notePending: // the epoch was cut short by new settings, or ended normally
 		return pendingEpochEnd
-	case c.Metric == nil && c.Notes[epochEndNote] == "":
-		return pendingLegacyEpochEnd
+	case !recordsEpochEnd(c):
+		return pendingUnknown
 	}
 	return nothingPending
 }

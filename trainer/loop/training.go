@@ -128,9 +128,9 @@ func (t *training) ddpConfig(start Start) trainer.Config {
 // Run.Test is set.
 func (t *training) workBeforeResume(start Start) pendingWork {
 	switch {
-	case t.Test == nil && (start.pending == pendingEvaluation || start.pending == pendingLegacyEpochEnd):
+	case t.Test == nil && (start.pending == pendingEvaluation || start.pending == pendingUnknown):
 		return nothingPending
-	case start.pending == pendingLegacyEpochEnd:
+	case start.pending == pendingUnknown:
 		return pendingEpochEnd
 	}
 	return start.pending

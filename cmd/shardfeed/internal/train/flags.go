@@ -68,7 +68,7 @@ type options struct {
 	localRanks     int       // number of ranks on this machine; 0 in a process that runs no rank
 	startTime      time.Time // when the user started the command
 	datasets       datasetPair
-	dataVersion    int               // see dataVersionOption
+	dataRules      dataRules         // how the run reads its dataset
 	compareEntries []compare.Entry   // parsed value of --compare
 	flagValues     map[string]string // flag values by name, passed to ranks and saved in checkpoints
 }

@@ -55,7 +55,7 @@ func (o *options) openData(ctx context.Context, rank, world int, alloc batch.All
 	if o.datasets.usesHoldout() {
 		cfg.Select, testCfg.Select = holdoutRows(o.datasets.train.rows)
 		testCfg.Warn = ignoreWarning // the training pipeline already warns about the same files
-		if isShardAware(o.order) && o.dataVersion > 1 {
+		if isShardAware(o.order) && !o.dataRules.keepsHoldoutUnsorted {
 			slices.Sort(cfg.Select)
 			slices.Sort(testCfg.Select)
 		}
@@ -82,7 +82,7 @@ func (o *options) openData(ctx context.Context, rank, world int, alloc batch.All
 }
 
 func (o *options) openImages(ctx context.Context, set imageSet, cfg engine.Config) (_ *imagePipeline, err error) {
-	i := &imagePipeline{imageSet: set, selectedRows: cfg.Select, upright: o.dataVersion > 1, skipBad: o.input.SkipBad, bad: map[int]bool{}}
+	i := &imagePipeline{imageSet: set, selectedRows: cfg.Select, upright: !o.dataRules.ignoresOrientation, skipBad: o.input.SkipBad, bad: map[int]bool{}}
 	defer cli.ShowProgress(o.cmd, &cfg.Options)()
 	cfg.Skipped = func(err error) {
 		if bad, ok := errors.AsType[*batch.SampleError](err); ok {

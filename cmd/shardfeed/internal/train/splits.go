@@ -107,21 +107,21 @@ func (o *options) tryOpenWithoutSplit(ctx context.Context) error {
 	return table.Close()
 }
 
+// commonTestDirs lists the usual names of a directory with test data, in order of preference.
+var commonTestDirs = []string{"test", "validation", "val", "valid", "dev"}
+
 // findSiblingTestSplits returns the candidate test splits located next to the "train" directory, in order of
 // preference. split is the value of --split.
 func (o *options) findSiblingTestSplits(ctx context.Context, split string) (tests []dataSplit, err error) {
-	switch {
-	case o.dataVersion < 2:
-		return o.findTestDirs(legacyTestDirs[:2], split)
-	case o.dataVersion == 2:
-		return o.findTestDirs(legacyTestDirs, split)
+	if dirs := o.dataRules.onlyTestDirs; dirs != nil {
+		return o.findTestDirs(dirs, split)
 	}
 	entries, err := os.ReadDir(o.data)
 	if errors.Is(err, fs.ErrPermission) {
 		if os.Getenv(startTimeEnv) == "" { // skip in ranks whose parent process has already warned
-			cli.Logf("warning: a test split is found only if it is named %s: %v", strings.Join(legacyTestDirs, ", "), err)
+			cli.Logf("warning: a test split is found only if it is named %s: %v", strings.Join(commonTestDirs, ", "), err)
 		}
-		return o.findTestDirs(legacyTestDirs, split)
+		return o.findTestDirs(commonTestDirs, split)
 	} else if err != nil {
 		return nil, fmt.Errorf("cannot look for a test split: %w; to train without one, pass --data %s", err, filepath.Join(o.data, "train"))
 	}
@@ -168,12 +168,12 @@ func (o *options) findTestDirs(names []string, split string) (tests []dataSplit,
 	return tests, nil
 }
 
-// testDirSortKey returns the key used to sort candidate test directories. Names in legacyTestDirs come first, in the
+// testDirSortKey returns the key used to sort candidate test directories. Names in commonTestDirs come first, in the
 // order of that list.
 func testDirSortKey(name string) int {
-	i := slices.Index(legacyTestDirs, name)
+	i := slices.Index(commonTestDirs, name)
 	if i < 0 {
-		return len(legacyTestDirs)
+		return len(commonTestDirs)
 	}
 	return i
 }
@@ -188,7 +188,7 @@ func (o *options) findDatasets(ctx context.Context) (s datasetPair, err error) {
 		return s, err
 	}
 	for _, path := range tests {
-		if reason := o.testSkipReason(ctx, path, s.train.classes); reason != "" && o.dataVersion > 1 {
+		if reason := o.testSkipReason(ctx, path, s.train.classes); reason != "" && !o.dataRules.acceptsAnyTestData {
 			if os.Getenv(startTimeEnv) == "" { // skip in ranks whose parent process has already warned
 				cli.Logf("warning: %s is not used for testing: %s", path, reason)
 			}
@@ -281,7 +281,7 @@ func (o *options) inspectDataset(ctx context.Context, data dataSplit) (s imageSe
 	if o.imageSize == 0 { // all images must match the size of the first readable one
 		crop = "none"
 		for row := range min(s.rows, o.input.SkipBad+1) {
-			if size, err = imageSizeAt(ctx, table, row, o.dataVersion > 1); err == nil {
+			if size, err = imageSizeAt(ctx, table, row, !o.dataRules.ignoresOrientation); err == nil {
 				break
 			}
 			err = input.RowError(table, path, row, suggestSkipBad(err))

@@ -197,7 +197,7 @@ func (o *options) prepare(ctx context.Context, f *pflag.FlagSet) (err error) {
 			return err
 		}
 	}
-	if o.dataVersion, err = readDataVersion(o.checkpoint); err != nil {
+	if o.dataRules, err = readDataRules(o.checkpoint); err != nil {
 		return err
 	}
 	if o.datasets, err = o.findDatasets(ctx); err != nil {

@@ -1,0 +1,50 @@
+package train
+
+import (
+	"github.com/shardfeed/shardfeed/internal/base/fault"
+	"github.com/shardfeed/shardfeed/trainer/checkpoint"
+)
+
+// dataVersionOption is the checkpoint key for the data version, which identifies the run's dataRules.
+const dataVersionOption = "data-version"
+
+// dataRules determines how a run reads its dataset. A resumed run keeps the rules of the release that started it, so
+// that it continues with the same rows and pixels.
+type dataRules struct {
+	version string // the value of dataVersionOption, or "" if checkpoints omit that key
+
+	ignoresOrientation   bool     // whether images are decoded without their EXIF orientation
+	acceptsAnyTestData   bool     // whether test data is used even if it has unknown classes
+	keepsHoldoutUnsorted bool     // whether the rows stay shuffled after test rows are held out, and so form a single shard
+	onlyTestDirs         []string // if not nil, the only directories next to a train directory that may contain test data
+}
+
+// newRunRules contains the rules of a new run.
+var newRunRules = dataRules{version: "3"}
+
+// readDataRules returns the rules of the latest checkpoint in dir, or newRunRules if there is no valid checkpoint.
+func readDataRules(dir string) (dataRules, error) {
+	if dir == "" {
+		return newRunRules, nil
+	}
+	var saved map[string]any
+	_, err := checkpoint.Peek(dir, checkpoint.Latest, &saved)
+	if fault.IsStorageFailure(err) {
+		return dataRules{}, err
+	} else if err != nil { // findStart reports a corrupt checkpoint
+		return newRunRules, nil
+	}
+	options, _ := saved["options"].(map[string]any)
+	switch options[dataVersionOption] {
+	case nil:
+		return dataRules{
+			ignoresOrientation:   true,
+			acceptsAnyTestData:   true,
+			keepsHoldoutUnsorted: true,
+			onlyTestDirs:         []string{"test", "validation"},
+		}, nil
+	case "2":
+		return dataRules{version: "2", onlyTestDirs: []string{"test", "validation", "val", "valid", "dev"}}, nil
+	}
+	return newRunRules, nil
+}
