@@ -97,7 +97,7 @@ func (r resumer) laneChangeAdvice(saved streamCursor, sourceID int) string {
 // checkpoints from older releases.
 func (c streamCursor) supportsLaneChange(sourceID int) bool {
 	hasStarted := c.Epoch > 0 || c.Step > 0
-	if hasStarted && !c.bookmarks.HasCurrentFormat() { // no bookmark is in the current format
+	if hasStarted && !c.bookmarks.TracksInputs() { // no bookmark is in the current format
 		return false
 	}
 	hasAllRanks := c.hasCounts() && c.counts.MissingRanks() == nil

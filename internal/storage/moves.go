@@ -10,7 +10,7 @@ import (
 	"github.com/shardfeed/shardfeed/internal/storage/schema"
 )
 
-// columnPermutation returns the mapping from the batch column order, given by columns, back to the stored column
+// columnPermutation returns the mapping from the batch column order, given by columns, back to the hash
 // order, given by types. It returns nil if the two orders are the same.
 func columnPermutation(columns []schema.Column, types []format.Column, opts Options) *traits.Moves {
 	stored := map[string]int{}

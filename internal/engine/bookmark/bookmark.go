@@ -23,13 +23,13 @@ type Bookmark struct {
 	Rows     int // the number of output rows in the chunk
 	Hash     int // a checksum for detecting changed rows; its two low bits are a tag such as PackedRows
 
-	// Bookmarks that were saved by v0.2.0 lack the next three fields.
+	// WindowEnd and Passed may be unknown in a loaded bookmark: see HasWindowEnd.
 	WindowEnd    FileRow // the input row after the chunk's last window; zero in a bookmark without rows
 	PackedLength int     // the number of tokens in a packed row, or 0 without packing
 	Passed       int     // when the bookmark was saved, training had moved past all output rows below this number
 
-	// IsCurrentFormat is false for bookmarks saved by v0.3.0 and earlier, which lack the fields below.
-	IsCurrentFormat  bool
+	// TracksInputs is false if the fields below are unknown, which happens only in a loaded bookmark: see migrate.go.
+	TracksInputs     bool
 	LaneCountChanges int            // how many times the number of lanes had changed when the bookmark was made
 	EarlierDrops     DropCounts     // the documents that the lane dropped before the chunk
 	ChunkDrops       DropCounts     // the documents that the lane dropped in the chunk
@@ -51,16 +51,6 @@ func (b Bookmark) HasWindowEnd() bool { return b.WindowEnd != FileRow{} }
 
 // TotalDrops returns the cumulative counts of dropped documents, up to and including the rows that b covers.
 func (b Bookmark) TotalDrops() DropCounts { return b.EarlierDrops.Plus(b.ChunkDrops) }
-
-// WithUncountedSkip returns b marked as having skipped an unknown number of documents, or b unchanged if it is in the
-// current format. It is used when loading a stream that has changed, because older formats did not count the documents
-// skipped as a result.
-func (b Bookmark) WithUncountedSkip() Bookmark {
-	if !b.IsCurrentFormat {
-		b.EarlierDrops.UncountedSkips = 1
-	}
-	return b
-}
 
 // Matches reports whether b and other describe the same output rows: their positions and sizes are equal, and their
 // hashes match.

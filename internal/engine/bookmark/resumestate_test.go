@@ -103,7 +103,7 @@ func exampleBookmark() Bookmark {
 		WholeRows: IntSet{{0, 3}, {9, 10}, {200, 305}},
 		Partial:   []PartialInput{{Positions: IntSet{{4, 6}}, Fingerprints: []uint32{1<<19 + 5, 77, 0}, Bits: 20, WholeDocuments: IntSet{{0, 1}}, Pieces: []Piece{{2, 4096, 12}}}},
 	}}
-	b := Bookmark{Lane: 3, Position: Position{RangesLeft: 1, Pass: 2}, FirstRow: 10, Rows: 7, IsCurrentFormat: true, LaneCountChanges: 1}
+	b := Bookmark{Lane: 3, Position: Position{RangesLeft: 1, Pass: 2}, FirstRow: 10, Rows: 7, TracksInputs: true, LaneCountChanges: 1}
 	b.EarlierDrops, b.ChunkDrops = DropCounts{Skipped: 1, TooLong: 2, UncountedSkips: 3}, DropCounts{Skipped: 4, TooLong: 5}
 	b.PendingInputs = PendingInputs{OutputRows: IntSet{{12, 13}, {15, 17}}, Windows: windows, Documents: 9, Omitted: DropCounts{Skipped: 6}, RestOfWindow: windows}.Encode()
 	s := FileRange{Lanes: 8, Lane: 5, Pass: 2, From: FileRow{2, 7}, EndFile: 6, Partition: RowPartition{1 << 30, 9}, Windows: windows, PackedLength: 64}

@@ -48,16 +48,6 @@ func (st ResumeState) RewindToBookmarks() ResumeState {
 	return st
 }
 
-// recordsProgress reports whether b records how many rows training had consumed (b.Passed). Bookmarks saved by v0.2.0
-// do not.
-func (b Bookmark) recordsProgress() bool {
-	if b.IsCurrentFormat {
-		return true
-	}
-	// v0.3.0 added Passed together with WindowEnd. Passed may really be 0, so test WindowEnd instead.
-	return b.HasWindowEnd()
-}
-
 // DeliveredBounds returns the given lane's first undelivered row and one past its highest delivered row, excluding
 // steps that were skipped before the checkpoint. Skipped steps can be detected only if the read positions in marks
 // cover every delivered row. Otherwise it returns st.Passed[lane] and st.Reached[lane] unchanged.

@@ -60,7 +60,7 @@ func (s *Stream) runChangeCheck(ctx context.Context, set *laneSet, check *change
 	}
 
 	methods := chooseRestartMethods(state, compared, outcome.isApproximate)
-	outcome.hasLegacyBookmarks = slices.Contains(methods, atNextWindow)
+	outcome.skipsWindows = slices.Contains(methods, atNextWindow)
 	restarts, err := s.planRestarts(ctx, set, state, compared.marks, methods)
 	if err != nil {
 		return err
@@ -78,7 +78,7 @@ type restartMethod int
 const (
 	noRestart         restartMethod = iota
 	fromPendingInputs               // read only the undelivered input rows (restart.go)
-	atNextWindow                    // skip the current window of shuffled rows, since an old release saved no pending input lists (migrate.go)
+	atNextWindow                    // skip the current window of shuffled rows, since the bookmarks have no pending input lists (migrate.go)
 	fromEstimate                    // guess the position, since the lane's bookmarks are missing (estimate.go)
 )
 
@@ -96,29 +96,29 @@ func chooseRestartMethods(state bookmark.ResumeState, compared laneComparison, i
 		marks := compared.marks[lane]
 		deliveredEnd := state.Reached[lane] // the row after the highest delivered one
 		bookmarksMissing := len(marks) == 0 && deliveredEnd > 0
-		isCurrentFormat := usesCurrentFormat(marks, state.Marks)
+		tracksInputs := laneTracksInputs(marks, state.Marks)
 		const toleranceRows = 0
 		hasUncomparedRows := !marks.Covers(deliveredEnd, toleranceRows)
 		assumedToDiffer := distrustUncomparedRows && hasUncomparedRows
 		switch {
 		case bookmarksMissing && isApproximate:
 			methods[lane] = fromEstimate
-		case isCurrentFormat && compared.differs(lane):
+		case tracksInputs && compared.differs(lane):
 			methods[lane] = fromPendingInputs
-		case !isCurrentFormat && (compared.differs(lane) || assumedToDiffer):
+		case !tracksInputs && (compared.differs(lane) || assumedToDiffer):
 			methods[lane] = atNextWindow
 		}
 	}
 	return methods
 }
 
-// usesCurrentFormat reports whether a lane's bookmarks (saved read positions) are in the current checkpoint format. If
-// laneMarks is empty, the format is inferred from allMarks, which covers every lane of the stream.
-func usesCurrentFormat(laneMarks bookmark.List, allMarks []bookmark.Bookmark) bool {
+// laneTracksInputs reports whether a lane's bookmarks (saved read positions) list their pending inputs. If
+// laneMarks is empty, that is inferred from allMarks, which covers every lane of the stream.
+func laneTracksInputs(laneMarks bookmark.List, allMarks []bookmark.Bookmark) bool {
 	if len(laneMarks) > 0 {
-		return laneMarks[len(laneMarks)-1].IsCurrentFormat // only the current format lists pending inputs
+		return laneMarks[len(laneMarks)-1].TracksInputs
 	}
-	return slices.ContainsFunc(allMarks, func(b bookmark.Bookmark) bool { return b.IsCurrentFormat })
+	return slices.ContainsFunc(allMarks, func(b bookmark.Bookmark) bool { return b.TracksInputs })
 }
 
 // planRestarts computes where each lane (parallel reader) resumes after the files or the transform have changed.
@@ -140,7 +140,7 @@ func (s *Stream) planRestarts(
 			restarts[lane] = new(set.planExactRestart(set.Lanes, marks[lane]))
 		case atNextWindow:
 			group.Go(func() error { // this method may have to read the window
-				r, err := set.lanes[lane].planLegacyRestart(groupCtx, state, marks[lane])
+				r, err := set.lanes[lane].planWindowRestart(groupCtx, state, marks[lane])
 				restarts[lane] = &r
 				return err
 			})

@@ -21,9 +21,9 @@ func (s *Stream) warnResume(message string) {
 
 // resumeOutcome summarizes the result of comparing a resumed stream with its checkpoint.
 type resumeOutcome struct {
-	rowsDiffer         bool // the stream now produces different rows
-	hasLegacyBookmarks bool // the checkpoint is from an older release, which did not list undelivered rows
-	isApproximate      bool // some read positions are missing or outdated, so the resume is not exact
+	rowsDiffer    bool // the stream now produces different rows
+	skipsWindows  bool // the checkpoint does not list its undelivered rows, so lanes restart at their next window
+	isApproximate bool // some read positions are missing or outdated, so the resume is not exact
 }
 
 const reportInputsAdvice = "make the transform report the input row of each output row (with the __input__ key in a " +
@@ -40,10 +40,8 @@ func (s *Stream) warnStreamChanged(state bookmark.ResumeState, restarts []*resta
 		s.warnResume(fmt.Sprintf("stream %s is resuming from an approximate position after a change to its files, "+
 			"transform or settings, so documents may be repeated or skipped. "+
 			"To resume exactly, load the saved states of all ranks", s.name))
-	case outcome.hasLegacyBookmarks:
-		s.warnResume(fmt.Sprintf(changedStreamFormat, s.name, "The state was saved by an older version of shardfeed, "+
-			"so each affected lane (parallel reader) skips the rest of its current shuffle window (in a mixture, "+
-			"also some rows after it). A lane that reaches the end of its files starts its next pass"))
+	case outcome.skipsWindows:
+		s.warnResume(fmt.Sprintf(changedStreamFormat, s.name, windowRestartExplanation))
 	case outcome.rowsDiffer:
 		s.warnResume(fmt.Sprintf(changedStreamFormat, s.name, "Reading resumes with the input rows that have not been delivered "+
 			"yet. The rest of a partially delivered row may be skipped; "+

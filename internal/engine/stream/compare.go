@@ -99,15 +99,12 @@ func compareLanes(ctx context.Context, set *laneSet, state bookmark.ResumeState)
 }
 
 // canBeCanary reports whether all ranks can reread the given lane (parallel reader) to test whether the data has
-// changed since the checkpoint. marks holds the lane's saved read positions. They must be up to date and, except in
-// older formats, describe some rows to compare.
+// changed since the checkpoint. marks holds the lane's saved read positions. They must be up to date and, if they track
+// their inputs, describe some rows to compare.
 func canBeCanary(state bookmark.ResumeState, lane int, marks bookmark.List) bool {
-	// A bookmark qualifies if it describes a chunk to compare, rather than only a position. In the format of an earlier
-	// release, any bookmark qualifies.
-	qualifies := func(b bookmark.Bookmark) bool {
-		hasOldFormat := !b.IsCurrentFormat
-		return b.HasRows() || hasOldFormat
-	}
+	// A bookmark qualifies if it describes a chunk to compare, rather than only a position. One that does not track its
+	// inputs always qualifies.
+	qualifies := func(b bookmark.Bookmark) bool { return b.HasRows() || !b.TracksInputs }
 	return slices.ContainsFunc(marks, qualifies) && state.IsUpToDate(lane, marks)
 }
 

@@ -140,7 +140,7 @@
 // If the number of lanes changes, all lanes restart, with backlogs that divide the rest of the current pass
 // (rebalance.go). Lanes may then read the same file, and each takes a share of its rows ([bookmark.RowPartition]).
 //
-// Bookmarks of earlier releases have no pending input lists. migrate.go handles those.
+// migrate.go handles loaded bookmarks that have no pending input lists.
 //
 // After a restart, a replay from row 0 would no longer reproduce the run's rows. So the checkpoint marks the stream as
 // changed, and each later resume needs a bookmark for every lane ([bookmark.ResumeState.CheckResumable]). If the resume

@@ -125,7 +125,7 @@ func TestBookmarksRecordCurrentReadPositions(t *testing.T) {
 			got[0].PendingInputs, r, bookmark.RangeSet(6, 9), bookmark.RangeSet(1, 4))
 	}
 	for i := range got {
-		got[i].Hash, got[i].PendingInputs, got[i].IsCurrentFormat = 0, nil, false
+		got[i].Hash, got[i].PendingInputs, got[i].TracksInputs = 0, nil, false
 	}
 	want := []bookmark.Bookmark{
 		{Lane: 0, Position: bookmark.Position{Row: 4}, FirstRow: 4, Rows: 2, WindowEnd: bookmark.FileRow{Row: 6}, Passed: 6},
@@ -201,7 +201,7 @@ func TestResumeWithChangedTransform(t *testing.T) {
 func TestResumeWithoutPendingInputsSkipsRestOfWindow(t *testing.T) {
 	marks := bookmarksAfterStep2(t, keepName)
 	for i := range marks {
-		marks[i].PendingInputs, marks[i].IsCurrentFormat = nil, false
+		marks[i].PendingInputs, marks[i].TracksInputs = nil, false
 	}
 	ranks := openExample(t, 2, strings.ToUpper)
 	resumeRanks(ranks, 3, marks, true)

@@ -70,13 +70,13 @@ func (s *Stream) hashedColumns(output *transformOutput) []batch.Column {
 	case s.packing != nil:
 		// The columns are in this order, and only the first group is hashed:
 		//  1. Per-token columns that the stream's first documents had.
-		//  2. Per-token columns that appeared late. Earlier releases dropped them, so saved hashes exclude them.
+		//  2. Per-token columns that appeared late. Saved hashes exclude them.
 		//  3. The columns of Packing.Keep. They are large, and may have pixels that another decoder rounds differently.
 		return output.columns[:s.numTokenColumns()-s.numLateColumns]
 	case s.Transform == nil && s.Traits().Moves != nil:
-		// The reader has reordered the columns, but hashes use the order in the file: see hashorder.go.
-		output.storedOrderOnce.Do(func() { output.storedOrder = s.restoreStoredOrder(output.columns) })
-		return output.storedOrder
+		// The reader has reordered the columns, so restore the hash order: see hashorder.go.
+		output.hashOrderOnce.Do(func() { output.hashOrder = s.restoreHashOrder(output.columns) })
+		return output.hashOrder
 	}
 	return output.columns
 }

@@ -7,21 +7,21 @@ import (
 	"github.com/shardfeed/shardfeed/internal/value"
 )
 
-// This file keeps states that were saved by v0.5.0 valid when the file reader reorders columns.
+// This file puts columns into the hash order, on which the hashes in checkpoints depend.
 //
-// The reader delivers JSON columns in the order of their keys. v0.5.0 used the "stored order", in which each column
-// appears at its first non-null value. If the two differ, traits.Moves maps one to the other.
+// The reader delivers JSON columns in the order of their keys. In the hash order, each column appears at its first
+// non-null value instead. If the two differ, traits.Moves maps one to the other.
 //
-// Checkpoints contain hashes that depend on the stored order. So that order is restored in two places: before a Go
-// transform or packing, whose output may depend on it, and before hashing untransformed rows.
+// The hash order is restored in two places: before a Go transform or packing, whose output may depend on it, and before
+// hashing untransformed rows.
 
-// sortColumns returns a copy of columns sorted into the order in which the files store them.
+// sortColumns returns a copy of columns sorted into the hash order.
 func (s *Stream) sortColumns(columns []batch.Column) []batch.Column {
-	places := s.Traits().Moves.Places // the stored index of each column, by name
+	places := s.Traits().Moves.Places // the index of each column in the hash order, by name
 	return slices.SortedStableFunc(slices.Values(columns), func(a, b batch.Column) int { return places[a.Name] - places[b.Name] })
 }
 
-// reorderInput returns b with its columns in their stored order, which Go transforms and sequence packing may depend
+// reorderInput returns b with its columns in the hash order, which Go transforms and sequence packing may depend
 // on. If neither is in use, it returns b unchanged. It takes ownership of b.
 func (s *Stream) reorderInput(b *batch.Batch) (*batch.Batch, error) {
 	isProcessed := s.Transform != nil || s.packing != nil
@@ -38,10 +38,10 @@ func (s *Stream) reorderInput(b *batch.Batch) (*batch.Batch, error) {
 	return input, err
 }
 
-// restoreStoredOrder returns a copy of the columns in their stored order, for hashing. If several stored
+// restoreHashOrder returns a copy of the columns in the hash order, for hashing. If several stored
 // columns were combined into one matrix column, it also restores the order of the values within each row of
 // the matrix.
-func (s *Stream) restoreStoredOrder(columns []batch.Column) []batch.Column {
+func (s *Stream) restoreHashOrder(columns []batch.Column) []batch.Column {
 	moves := s.Traits().Moves
 	// A matrix row ends with its values or, with Options.Whole, with its values and an encoded shape.
 	// shapeSuffix is built only to measure the size of that shape.
@@ -63,7 +63,7 @@ func (s *Stream) restoreStoredOrder(columns []batch.Column) []batch.Column {
 			if begin < 0 { // a bad row may be too short to contain the values
 				continue
 			}
-			// moves.Bytes is a permutation: byte k in the stored order is byte moves.Bytes[k] as delivered.
+			// moves.Bytes is a permutation: byte k in the hash order is byte moves.Bytes[k] as delivered.
 			for k, source := range moves.Bytes {
 				stored[begin+k] = delivered[begin+source]
 			}

@@ -19,10 +19,15 @@ import (
 // Input rows are the rows of the files. Output rows are what the lane makes of them, by transforming them and
 // possibly packing the resulting documents into rows of a fixed length (the packed length).
 
-// planLegacyRestart decides where l resumes if the data has changed since a checkpoint written by v0.3.0 or earlier.
+// windowRestartExplanation tells the user how reading continues after planWindowRestart.
+const windowRestartExplanation = "The state was saved by an older version of shardfeed, " +
+	"so each affected lane (parallel reader) skips the rest of its current shuffle window (in a mixture, " +
+	"also some rows after it). A lane that reaches the end of its files starts its next pass"
+
+// planWindowRestart decides where l resumes if the data has changed since a checkpoint written by v0.3.0 or earlier.
 // Such checkpoints do not record which rows of the current shuffle window were delivered, so l skips to the next window
 // to avoid duplicates.
-func (l *lane) planLegacyRestart(ctx context.Context, state bookmark.ResumeState, marks bookmark.List) (restartPlan, error) {
+func (l *lane) planWindowRestart(ctx context.Context, state bookmark.ResumeState, marks bookmark.List) (restartPlan, error) {
 	// Rows may be delivered out of order. The lane has delivered all output rows below contiguousEnd, and none from
 	// deliveredEnd on.
 	contiguousEnd, deliveredEnd := state.DeliveredBounds(l.number, marks)

@@ -66,7 +66,7 @@ func (set *laneSet) planExactRestart(numLanes int, marks bookmark.List) restartP
 // positionAfterWindow returns the read position just past the last shuffle window that mark covers.
 func positionAfterWindow(mark bookmark.Bookmark) bookmark.Position {
 	end := mark.WindowEnd
-	if !mark.HasWindowEnd() { // v0.2.0 did not save it, so continue with the next file
+	if !mark.HasWindowEnd() { // the end is unknown, so continue with the next file
 		end.File = mark.File + 1
 	}
 	return bookmark.Position{RangesLeft: mark.RangesLeft, Pass: mark.Pass, File: end.File, Row: end.Row}

@@ -27,7 +27,7 @@ func TestShuffleOrderIsStable(t *testing.T) {
 	} {
 		rows := readNames(t, s, laneSamples(lane, 0, 12))
 		mark := *s.Bookmarks(lane, bookmark.Progress{Passed: 12, Taken: 12}, true)[0][0]
-		mark.IsCurrentFormat = false
+		mark.TracksInputs = false
 		bookmarks := fmt.Sprint([]bookmark.Bookmark{mark})
 		if rows != want.rows || bookmarks != want.bookmarks {
 			t.Errorf("lane %d has %q and the bookmarks %q, want %q", lane, rows, bookmarks, want)

@@ -56,12 +56,12 @@ func (s *Stream) Bookmarks(lane int, progress bookmark.Progress, streamHasBegun 
 
 // pendingInputVariants lists the input rows of mark that still have undelivered output. It returns several versions of
 // the list, from the smallest to the most detailed, so that a checkpoint can store one that fits. The result is nil if
-// mark covers no rows or was saved by v0.2.0. The caller must hold l.mu.
+// mark covers no rows or has no window end. The caller must hold l.mu.
 func (l *lane) pendingInputVariants(mark bookmark.Bookmark, progress bookmark.Progress) []*bookmark.PendingInputs {
 	if !mark.HasRows() {
 		return nil
 	}
-	if !mark.HasWindowEnd() { // the bookmark was saved by v0.2.0, and does not say where its input rows end
+	if !mark.HasWindowEnd() { // the bookmark does not say where its input rows end
 		return nil
 	}
 	// The pending rows are the chunk's output rows that training has not received.
@@ -90,7 +90,7 @@ func makeBookmarkVariants(mark bookmark.Bookmark, pending []*bookmark.PendingInp
 	for level, inputs := range pending {
 		variant := mark
 		variant.PendingInputs = inputs
-		variant.IsCurrentFormat = true // use the current format, even if the bookmark was loaded from an older one
+		variant.TracksInputs = true // even if the loaded bookmark did not
 		variants[level] = &variant
 	}
 	return variants
@@ -100,7 +100,7 @@ func makeBookmarkVariants(mark bookmark.Bookmark, pending []*bookmark.PendingInp
 func (l *lane) newBookmark() bookmark.Bookmark {
 	return bookmark.Bookmark{
 		Lane:             l.number,
-		IsCurrentFormat:  true,
+		TracksInputs:     true,
 		LaneCountChanges: len(l.set.EarlierLanes),
 	}
 }

@@ -69,8 +69,8 @@ type transformOutput struct {
 
 	provenance // traces the output rows to their inputs, for checkpoints
 
-	storedOrderOnce sync.Once
-	storedOrder     []batch.Column // the columns in the file's order, if the reader reordered them; see hashedColumns
+	hashOrderOnce sync.Once
+	hashOrder     []batch.Column // the columns in the hash order, if the reader reordered them; see hashedColumns
 
 	locateOnce sync.Once
 	located    []batch.Origin // origins in the form that is reported to the user, cached by resolveOrigins

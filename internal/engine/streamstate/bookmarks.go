@@ -43,10 +43,10 @@ func (b Bookmarks) ForSource(id int) (marks []bookmark.Bookmark) {
 	return marks
 }
 
-// HasCurrentFormat reports whether any read position in b was saved in the current format, which is required for
+// TracksInputs reports whether any read position in b lists its pending inputs, which is required for
 // changing a stream's number of parallel readers.
-func (b Bookmarks) HasCurrentFormat() bool {
-	return slices.ContainsFunc(b.Marks, func(m Bookmark) bool { return m.IsCurrentFormat })
+func (b Bookmarks) TracksInputs() bool {
+	return slices.ContainsFunc(b.Marks, func(m Bookmark) bool { return m.TracksInputs })
 }
 
 // Special entries that a checkpoint stores alongside stream read positions. Package tally parses those that begin with
@@ -87,8 +87,8 @@ func (s State) ParseBookmarks(text string) (b Bookmarks, err error) {
 			}
 		}
 	}
-	// A bookmark counts the documents that were skipped because its source changed, but those from older releases do
-	// not. WithUncountedSkip marks their count as unknown, and leaves bookmarks in the current format unchanged.
+	// A bookmark counts the documents that were skipped because its source changed, unless it does not track its
+	// inputs. WithUncountedSkip then marks the count as unknown.
 	for i, mark := range b.Marks {
 		if slices.Contains(b.Changed, mark.ID) {
 			b.Marks[i].Bookmark = mark.WithUncountedSkip()

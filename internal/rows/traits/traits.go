@@ -52,19 +52,19 @@ type Traits struct {
 	FilledText map[string]bool          // the names in Options.FillText, which may include "*"
 	Members    map[string][]string      // the columns of each matrix
 	Booleans   []string                 // the columns, including matrices, that contained booleans when they were read
-	Moves      *Moves                   // nil unless a stream's column order differs from the stored order
+	Moves      *Moves                   // nil unless a stream's column order differs from the hash order
 	// Delivery is set on the batches that a pipeline with streams yields.
 	Delivery *Delivery
 	// OnColumnRead, if not nil, is called when a column of the batch is looked up by its name.
 	OnColumnRead func(name string)
 }
 
-// Moves maps columns from JSON key order back to the stored order, in which each column appears at its first non-null
+// Moves maps columns from JSON key order back to the hash order, in which each column appears at its first non-null
 // value.
 type Moves struct {
-	Places map[string]int // a sort key for each batch column that restores the stored order
+	Places map[string]int // a sort key for each batch column that restores the hash order
 	Matrix string         // the name of the matrix whose members were reordered, or ""
-	Bytes  []int          // for each byte of a Matrix row in stored order, its offset in the delivered row
+	Bytes  []int          // for each byte of a Matrix row in the hash order, its offset in the delivered row
 }
 
 // New returns traits with empty maps.
