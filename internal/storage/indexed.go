@@ -25,7 +25,7 @@ func openIndex(path string, x *index.Index, opts Options, r retype.Options) (map
 		return nil, err
 	}
 	hasHashedCells := len(o.Format.Hashes) > 0 && all.Lookup(x.Format).Takes&format.TakesCSV != 0
-	if o.Format.Choice.IsOldIndex && hasHashedCells {
+	if o.Format.Choice.TrustsIndex && hasHashedCells {
 		if err := noteFirstBlockCorrections(opts.Context, path, x, o); err != nil {
 			return nil, err
 		}
@@ -65,11 +65,7 @@ func cacheOptionsForIndex(path string, x *index.Index, opts Options, r retype.Op
 	types := o.Format.Types
 	maps.Copy(types, x.Options.Types)
 	o.Format, o.SkipBad, o.SkipsLostFiles = x.Options.Options, x.Options.SkipBad, opts.SkipBad > 0
-	o.Format.Types, o.Format.Choice = types, format.Choice{EveryFile: true, IsOldIndex: x.SelectionRevision == 0}
-	if csv.IsDict(o.Format.CSV["na_values"]) { // earlier releases stored a dict, and ignored it
-		o.Format.CSV = maps.Clone(o.Format.CSV)
-		delete(o.Format.CSV, "na_values")
-	}
+	o.Format.Types, o.Format.Choice = types, format.Choice{EveryFile: true, TrustsIndex: x.Outdated.IsUnchecked}
 	if x.Options.NoClasses {
 		o.Format.Classes = []string{}
 	}
@@ -90,15 +86,8 @@ func (o Options) warnAboutIndexOptions(ctx context.Context, path string, x *inde
 	}
 	given.Format = x.Format // the index fixes the format, so the warning must not suggest another one
 	f.WarnUnused(ctx, given, nil)
-
-	readsCSV := f.Takes&format.TakesCSV != 0 || mayHaveCSVMetadata
-	if readsCSV && x.NullsRevision == 0 && csv.WereNullsMisread(stored) {
-		format.Warn(ctx, fmt.Sprintf("%s: the index was built by an earlier release that misread na_values=%s, "+
-			"so column types, categories and nulls may be wrong; rebuild the index", path, stored["na_values"]))
-	}
-	if readsCSV && x.SeparatorRevision < csv.SeparatorRevision(stored) {
-		format.Warn(ctx, fmt.Sprintf("%s: the index was built by an earlier release in which sep=%s did not split at tabs, "+
-			"so its columns are wrong if the files contain tabs; rebuild the index", path, stored["sep"]))
+	for _, warning := range x.Outdated.OptionWarnings {
+		format.Warn(ctx, path+": "+warning)
 	}
 }
 

@@ -59,6 +59,34 @@ func noteFirstBlockCorrections(ctx context.Context, path string, x *index.Index,
 	return nil
 }
 
+// verifyUncheckedIndex is like verifyIndex for an index of v0.12.0 or earlier. It also reports where a new index would differ.
+func verifyUncheckedIndex(
+	ctx context.Context, path string, x *index.Index, o cache.Options, decode func([]byte) error, report func(Problem),
+) (Verified, error) {
+	// Apply the current rules to the members of archives, and to metadata files.
+	o.Format.Choice = format.Choice{EveryFile: x.Options.Split == discover.EveryFile, AllSplits: x.Options.Split == "all"}
+	ctx, parts, err := cache.IndexedParts(ctx, path, x, o)
+	if err != nil {
+		return Verified{}, err
+	}
+	v := newVerifier(len(x.Files.Names), report)
+	quiet, warnings := format.CollectWarnings(ctx)
+	v.verifyParts(quiet, x.Located.Dir(), parts, o.Format.Choice, decode)
+	for _, warning := range warnings() {
+		format.Warn(ctx, warning)
+	}
+	reasons := correctionErrors(warnings())
+	if v.Bad > 0 {
+		reasons = append(reasons, errors.New("v0.12.0 or earlier built the index with other rules, which may be the cause of these problems"))
+	} else if reasons == nil {
+		reasons = recheckIndexedFiles(ctx, x)
+	}
+	for _, reason := range reasons {
+		v.reportBad(path, fmt.Errorf("%w; the index needs to be built again", reason))
+	}
+	return v.Verified, nil
+}
+
 // recheckIndexedFiles applies the current rules for selecting files to an index of v0.12.0 or earlier. It returns the
 // reasons why a new index would be refused, or would omit some of the files or label them differently.
 func recheckIndexedFiles(ctx context.Context, x *index.Index) (reasons []error) {
@@ -77,7 +105,7 @@ func recheckIndexedFiles(ctx context.Context, x *index.Index) (reasons []error) 
 		if x.Options.Split == discover.EveryFile {
 			return nil
 		}
-		for _, warning := range slices.Concat(x.Numbering, x.FileWarnings) {
+		for _, warning := range x.Outdated.FileDoubts {
 			reasons = append(reasons, errors.New(warning))
 		}
 		return reasons

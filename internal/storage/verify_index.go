@@ -3,10 +3,8 @@ package storage
 import (
 	"context"
 	"errors"
-	"fmt"
 
 	"github.com/shardfeed/shardfeed/internal/storage/cache"
-	"github.com/shardfeed/shardfeed/internal/storage/discover"
 	"github.com/shardfeed/shardfeed/internal/storage/format"
 	"github.com/shardfeed/shardfeed/internal/storage/index"
 	"github.com/shardfeed/shardfeed/internal/storage/retype"
@@ -19,32 +17,15 @@ func verifyIndex(ctx context.Context, path string, x *index.Index, opts Options,
 		return Verified{}, err
 	}
 	opts.warnAboutIndexOptions(ctx, path, x)
-	if x.SelectionRevision == 0 { // apply the current rules to the members of archives, and to metadata files
-		o.Format.Choice = format.Choice{EveryFile: x.Options.Split == discover.EveryFile, AllSplits: x.Options.Split == "all"}
+	if x.Outdated.IsUnchecked {
+		return verifyUncheckedIndex(ctx, path, x, o, decode, report)
 	}
 	ctx, parts, err := cache.IndexedParts(ctx, path, x, o)
 	if err != nil {
 		return Verified{}, err
 	}
 	v := newVerifier(len(x.Files.Names), report)
-	if x.SelectionRevision > 0 {
-		v.verifyParts(ctx, x.Located.Dir(), parts, o.Format.Choice, decode)
-		return v.Verified, nil
-	}
-	quiet, warnings := format.CollectWarnings(ctx)
-	v.verifyParts(quiet, x.Located.Dir(), parts, o.Format.Choice, decode)
-	for _, warning := range warnings() {
-		format.Warn(ctx, warning)
-	}
-	reasons := correctionErrors(warnings())
-	if v.Bad > 0 {
-		reasons = append(reasons, errors.New("v0.12.0 or earlier built the index with other rules, which may be the cause of these problems"))
-	} else if reasons == nil {
-		reasons = recheckIndexedFiles(ctx, x)
-	}
-	for _, reason := range reasons {
-		v.reportBad(path, fmt.Errorf("%w; the index needs to be built again", reason))
-	}
+	v.verifyParts(ctx, x.Located.Dir(), parts, o.Format.Choice, decode)
 	return v.Verified, nil
 }
 

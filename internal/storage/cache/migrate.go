@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"maps"
+	"slices"
+	"strings"
 
 	"github.com/shardfeed/shardfeed/internal/storage/format"
 	"github.com/shardfeed/shardfeed/internal/storage/index"
@@ -16,6 +18,34 @@ func (o Options) NoteFillCorrection(ctx context.Context, f *format.Format) {
 	if !maps.Equal(o.ReadOptions(f).FillText, o.Read.FillText) {
 		format.NoteCorrection(ctx, "in a CSV column, fill values such as 12.0 and True now have the hash codes of 12 and true")
 	}
+}
+
+// recoverKeys returns the JSON keys of an index that does not list them.
+//
+// Indexes from earlier releases do not list the keys. Their unflattened columns equal the top-level keys, however,
+// because even a null value creates a column. The order of nested keys is not recorded, so recoverKeys reads the first
+// rows if the column order of a matrix depends on it.
+func recoverKeys(ctx context.Context, path string, x *index.Index, opts Options) (keys []format.Key, err error) {
+	isTopLevel := map[string]bool{}
+	for _, c := range x.Whole.Columns {
+		keys = append(keys, format.Key{Name: c.Name})
+		isTopLevel[c.Name] = true
+	}
+	var nested []format.Key
+	for _, c := range x.Flat.Columns {
+		parent := c.Name
+		for parent != "" && !isTopLevel[parent] {
+			parent = parent[:max(0, strings.LastIndexByte(parent, '.'))]
+		}
+		if parent != c.Name {
+			nested = append(nested, format.Key{Name: c.Name, Parent: parent})
+		}
+	}
+	if nested == nil || opts.Read.CatchAllMatrix() == "" {
+		return append(keys, nested...), nil
+	}
+	read, err := readKeys(ctx, path, x, opts, nested)
+	return format.MergeKeys(keys, slices.Concat(read, nested)), err
 }
 
 // readKeys reads rows of an indexed dataset until every JSON key in wanted has appeared, and returns all keys seen up

@@ -41,7 +41,7 @@ func (s *search) tryOpenIndex(ctx context.Context) (*Found, error) {
 			return nil, fault.MarkUnreadable(err)
 		}
 		warnEmptyFilesInIndex(ctx, x)
-		for _, warning := range slices.Concat(x.Numbering, x.FileWarnings) {
+		for _, warning := range x.Outdated.FileDoubts {
 			format.Warn(ctx, warning+", and then create the index again")
 		}
 		for _, reason := range x.Corrections {

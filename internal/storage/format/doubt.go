@@ -29,9 +29,9 @@ type Choice struct {
 	EveryFile  bool // Options.Split is "*", or the files come from an index
 	AllSplits  bool // Options.Split is "all"
 	NamedFiles bool // the path lists every file by name
-	// IsOldIndex indicates that the files come from an index of v0.12.0 or earlier. A reader must return the rows that the
-	// index has counted, even where it would otherwise correct them.
-	IsOldIndex bool
+	// TrustsIndex indicates that the files come from an unchecked index (see index.Outdated). A reader must return the rows
+	// that the index has counted, even where it would otherwise correct them.
+	TrustsIndex bool
 	// HasLog indicates that the files belong to a table with a log, whose deleted rows Options.Split "*" would read.
 	HasLog bool
 	// HasArchives indicates that the files are archives. Options.Split "*" would also read any held-out data inside them.
@@ -90,7 +90,7 @@ func (c Choice) adviseExactFiles(d Doubt) string {
 // CacheKey returns the part of a cache key that depends on c. A reader raises the doubts about an archive's members, so
 // rows that were decoded with such a doubt settled must not be reused without that.
 func (c Choice) CacheKey(f *Format) string {
-	if c.IsOldIndex && (f.Archive || f.ZippedFolder || f.Folder) {
+	if c.TrustsIndex && (f.Archive || f.ZippedFolder || f.Folder) {
 		return "old index"
 	}
 	if hasMembers := f.Archive || f.ZippedFolder; !hasMembers {

@@ -149,7 +149,11 @@ func (x *Index) parse(body []byte) error {
 	if err := json.Unmarshal(text, x); err != nil {
 		return err
 	}
-	return x.validate()
+	if err := x.validate(); err != nil {
+		return err
+	}
+	x.migrate()
+	return nil
 }
 
 // preallocate reserves slice capacity for about n files. Growing the slices during decoding would allocate five times

@@ -24,14 +24,13 @@ import (
 // Index describes a dataset, so that it can be opened without accessing its data files.
 type Index struct {
 	Format string `json:"format"`
-	// NullsRevision is the result of csv.NullsRevision when the index was built. It is 0 in v0.10 and earlier.
+	// NullsRevision is the result of csv.NullsRevision when the index was built.
 	NullsRevision int `json:"nulls_revision,omitempty"`
-	// SeparatorRevision is the result of csv.SeparatorRevision when the index was built. It is 0 in v0.11 and earlier.
+	// SeparatorRevision is the result of csv.SeparatorRevision when the index was built.
 	SeparatorRevision int `json:"separator_revision,omitempty"`
-	// SelectionRevision is 1 if doubts about the choice of files were errors when the index was built. It is 0 in v0.12
-	// and earlier.
+	// SelectionRevision is 1 if doubts about the choice of files were errors when the index was built.
 	SelectionRevision int `json:"selection_revision,omitempty"`
-	// Corrections lists the reasons why v0.12 selected other files or labels. See format.NoteCorrection.
+	// Corrections lists the corrections that affect the selection of files or labels. See format.NoteCorrection.
 	Corrections []string `json:"corrections,omitempty"`
 	// InputsKey is a hash of the file listing and the options. If part of an indexing job is rerun, it uses this hash
 	// to detect that the index is already complete.
@@ -42,15 +41,14 @@ type Index struct {
 	Flat      View             `json:"flat"`               // nested columns flattened, for batches
 	Whole     *View            `json:"whole,omitempty"`    // nested columns intact, for Python rows; nil if equal to Flat
 	Warnings  []string         `json:"warnings,omitempty"` // emitted again whenever the index is opened
-	// Numbering and FileWarnings contain the warnings of v0.12 and earlier about missing or stale shards, and about
-	// other doubtful files. They are also emitted on open. Later releases refuse such files, and store neither.
-	Numbering    []string `json:"numbering,omitzero"`
-	FileWarnings []string `json:"file_warnings,omitempty"`
+	retiredFields
 
 	// Lengths contains the sequence length histograms for Encode to write, one per shard in Flat, or nil. Use
 	// ReadLengths to read them back.
 	Lengths     []histogram.Shard `json:"-"`
 	lengthsSize int64
+
+	Outdated Outdated `json:"-"` // set when the index is decoded
 
 	// The following fields are set by Read.
 	File    source.File     `json:"-"` // the index file

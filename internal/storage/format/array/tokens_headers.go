@@ -56,7 +56,7 @@ func (f *tokenFile) readHeader(ctx context.Context, head []byte, opts format.Opt
 	default:
 		return nil
 	}
-	if err == nil && opts.Choice.IsOldIndex {
+	if err == nil && opts.Choice.TrustsIndex {
 		return errors.New("the index was built by an earlier release, which counted the file's header as tokens; build the index again")
 	}
 	format.NoteCorrection(ctx, "the NumPy or LitGPT header of a token file is no longer read as tokens")

@@ -22,7 +22,7 @@ type reshaper func(arrow.Array) (arrow.Array, error)
 
 // reshapeTensors makes n read the tensors in schema with their declared shapes, and returns the resulting schema.
 func (n *File) reshapeTensors(ctx context.Context, schema *arrow.Schema, hints *ipcfile.File) *arrow.Schema {
-	if n.Set != nil && n.Set.Choice.IsOldIndex { // the index has stored the flat type
+	if n.Set != nil && n.Set.Choice.TrustsIndex { // the index has stored the flat type
 		return schema
 	}
 	var fields, originals []arrow.Field

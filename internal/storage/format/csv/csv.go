@@ -123,7 +123,7 @@ type dataset struct {
 
 	hasExplicitFormat bool // whether Options.Format is set
 
-	isOldIndex   bool   // see format.Choice.IsOldIndex
+	trustsIndex  bool   // see format.Choice.TrustsIndex
 	decimalMarks traits // the decimal marks that the sampled files show
 
 	// Whether the sampled files all start with the same row, or with different rows. Both are false for a single
@@ -178,7 +178,7 @@ func open(ctx context.Context, set *format.Set) ([]format.Part, error) {
 	for column := range set.Hashes {
 		s.types[column] = columnType{typ: typeText, allowed: typeText.allowedTraits()}
 	}
-	s.hashes, s.isOldIndex = set.Hashes, set.Choice.IsOldIndex
+	s.hashes, s.trustsIndex = set.Hashes, set.Choice.TrustsIndex
 	if err := s.loadOrCompareFiles(ctx, set); err != nil {
 		return nil, err
 	}
@@ -297,7 +297,7 @@ func (s *dataset) typesFromSchema(columns []format.Column) map[string]columnType
 			c.typ = typeText
 		}
 		c.allowed = c.typ.allowedTraits()
-		if s.mode.Streamed && c.typ != typeText && !s.isOldIndex {
+		if s.mode.Streamed && c.typ != typeText && !s.trustsIndex {
 			c.allowed &^= hasPadding
 		}
 		if c.typ == typeFloat {

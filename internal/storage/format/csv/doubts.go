@@ -23,7 +23,7 @@ type structure struct {
 
 // doubtf returns an error about the given line that says which setting resolves it. Options.SkipBad never skips it.
 func (t *rowReader) doubtf(line int, message string, args ...any) error {
-	if t.csv.set.isOldIndex {
+	if t.csv.set.trustsIndex {
 		message += "; then build the index again"
 	}
 	return t.File.Err(optionErrorf("line %d: %s", line, fmt.Sprintf(message, args...)))
@@ -32,7 +32,7 @@ func (t *rowReader) doubtf(line int, message string, args ...any) error {
 // addDoubt keeps an error for checkStructure, unless there already is one. The comparison of a dataset's files may
 // resolve a doubt, so finding one must not stop it. An old index has settled every doubt in favor of the default reading.
 func (t *rowReader) addDoubt(line int, message string, args ...any) {
-	if t.doubt == nil && !t.csv.set.isOldIndex {
+	if t.doubt == nil && !t.csv.set.trustsIndex {
 		t.doubt = t.doubtf(line, message, args...)
 	}
 }
@@ -47,7 +47,7 @@ func (t *rowReader) checkStructure(ctx context.Context) error {
 		return t.noteCorrection(ctx, `the separator "::" is now recognized`)
 	case t.lacksHeader:
 		return t.noteCorrection(ctx, "the first row of a CSV file without a header is now read as data")
-	case t.detected.wasReadAsText && !t.csv.set.isOldIndex:
+	case t.detected.wasReadAsText && !t.csv.set.trustsIndex:
 		format.NoteCorrection(ctx, "a text file with a space after its separators is now read as a table")
 	}
 	return nil

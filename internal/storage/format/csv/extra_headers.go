@@ -150,7 +150,7 @@ type repeatedHeaders struct {
 // rememberHeader makes repeatsHeader recognize row, the header, unless an equal row of data is plausible.
 func (t *rowReader) rememberHeader(row []byte, fields [][]byte) {
 	hasNames := slices.ContainsFunc(fields, isTextField) || len(fields[0]) == 0
-	mayBeData := t.textHeads == 0 && (len(fields) == 1 || t.opts.isSet("header") || t.csv.set.isOldIndex)
+	mayBeData := t.textHeads == 0 && (len(fields) == 1 || t.opts.isSet("header") || t.csv.set.trustsIndex)
 	if text := bytes.TrimRight(row, "\r\n"); hasNames && !mayBeData && len(text) > 0 {
 		t.headerText = bytes.Clone(text)
 	}

@@ -182,7 +182,7 @@ func (t *rowReader) detectLayout(head fileHead, isWholeFile bool, known quoting)
 	l.hasTokenGroups = (l.separator == '\t' || l.separator == ' ') && l.textHeads == 0 && rows.looksLikeTokenGroups()
 	l.wasReadAsText = !t.csv.set.hasExplicitFormat && text.Format.HasSuffix(t.File.Name) && l.separator != ' ' &&
 		bytes.Contains(head.text[:min(len(head.text), 4096)], []byte{l.separator, ' '})
-	l.hasDecimalCommas = l.separator == '\t' && !t.csv.set.isOldIndex && rows.showDecimalCommas()
+	l.hasDecimalCommas = l.separator == '\t' && !t.csv.set.trustsIndex && rows.showDecimalCommas()
 	l.quoteAll = !slices.ContainsFunc(rows, func(r headRow) bool { return !r.allQuoted })
 	if t.csv.isFormatGuessed() {
 		l.doubt = l.formatDoubt(t.File.Name, head)

@@ -9,7 +9,7 @@ import (
 func (t *rowReader) inferColumnType(ctx context.Context, name string, all traits, fault error) columnType {
 	set := t.csv.set
 	c := columnType{typ: all.inferredType(), isInferred: true, fault: fault}
-	if set.isOldIndex { // the index has stored the type
+	if set.trustsIndex { // the index has stored the type
 		c.typ, c.fault = all.fieldType(), nil
 	} else if _, isDeclared := set.types[name]; !isDeclared && set.wanted.Has(name) {
 		t.noteChangedType(ctx, name, all)
@@ -18,7 +18,7 @@ func (t *rowReader) inferColumnType(ctx context.Context, name string, all traits
 	if c.typ == typeFloat {
 		c.allowed &^= hasInexact | hasDecimalMark&^all
 	}
-	if c.typ == typeText || set.isOldIndex {
+	if c.typ == typeText || set.trustsIndex {
 		return c
 	}
 	c.allowed &^= hasPadding

@@ -51,7 +51,7 @@ func SeparatorRevision(settings map[string]string) int {
 
 // noteCorrection records that v0.12.0 found another number of rows in the file. It fails if an index has that number.
 func (t *rowReader) noteCorrection(ctx context.Context, reason string) error {
-	if t.csv.set.isOldIndex {
+	if t.csv.set.trustsIndex {
 		return t.File.Err(fault.Optionf("the index has the wrong number of rows, because %s; build the index again", reason))
 	}
 	format.NoteCorrection(ctx, reason)

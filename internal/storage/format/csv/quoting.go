@@ -225,11 +225,11 @@ func (t *rowReader) checkQuotes(text []byte) error {
 		if err := t.updateQuoting(inferred); err != nil {
 			return err
 		}
-	} else if t.escapes.style.isSettled() && t.escapes.style != t.quoting && !t.csv.set.isOldIndex {
+	} else if t.escapes.style.isSettled() && t.escapes.style != t.quoting && !t.csv.set.trustsIndex {
 		return t.doubtf(t.Line, `the file escapes quotes both as "" and as \", so this row would be misread; `+
 			"to choose a style, "+escapeAdvice+", or set quoting=minimal")
 	}
-	if !t.rowIsComplete || !isMultiline(text) || t.csv.set.isOldIndex {
+	if !t.rowIsComplete || !isMultiline(text) || t.csv.set.trustsIndex {
 		return nil
 	}
 	startsWithSpace := func(field []byte) bool { return len(field) > 0 && field[0] <= ' ' }

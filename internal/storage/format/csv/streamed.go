@@ -17,7 +17,7 @@ const hasDecimalMark = hasPoint | hasComma
 func (d *decoder) widenType(i int, t traits, field []byte, line int) error {
 	c, name := &d.columns[i], d.t.names[i]
 	numbers := typeFloat.allowedTraits() &^ hasDecimalMark
-	if !d.t.csv.set.isOldIndex {
+	if !d.t.csv.set.trustsIndex {
 		numbers &^= hasPadding
 	}
 	exact := d.t.csv.set.mode.Exact
@@ -43,7 +43,7 @@ func (d *decoder) widenType(i int, t traits, field []byte, line int) error {
 		d.builders[i] = nil // Rows.Set converts the column
 	}
 	mayBeGrouped := t&hasDecimalMark != 0 && d.t.notation.decimal == 0 && guessThousandsSeparator(field) != ""
-	if !mayBeGrouped || c.typ != typeFloat || d.t.csv.set.isOldIndex {
+	if !mayBeGrouped || c.typ != typeFloat || d.t.csv.set.trustsIndex {
 		return nil
 	}
 	marks, err := d.marks()

@@ -17,7 +17,7 @@ var totalRow = lazy.Regexp(`(?i)^[\s",;|]*((grand |sub)?total(s|e|es|t| \pL+)?|t
 // checkTotal is called after the last row. It returns an error if that row is labeled as a total, and contains the sums
 // of the rows above. It then reads the file again, so that other files pay nothing for the sums.
 func (t *rowReader) checkTotal(ctx context.Context) error {
-	if !t.isChecked || t.opts.isSet("skipfooter") || t.csv.set.isOldIndex {
+	if !t.isChecked || t.opts.isSet("skipfooter") || t.csv.set.trustsIndex {
 		return nil
 	}
 	label := totalRow().FindSubmatch(t.lastRow.text)

@@ -44,9 +44,9 @@ type pathResolver struct {
 
 	hasUndecodedNames bool // whether the name of a media file is not valid UTF-8
 	keepsPaths        bool // whether the metadata has a file_name column that is kept as text
-	// isOldIndex is format.Choice.IsOldIndex. Only a missing image then makes a row bad, and any other column that lacks a
+	// trustsIndex is format.Choice.TrustsIndex. Only a missing image then makes a row bad, and any other column that lacks a
 	// file is kept as text.
-	isOldIndex bool
+	trustsIndex bool
 }
 
 // metadataRow identifies a row of metadata.
@@ -67,7 +67,7 @@ type mediaColumn struct {
 // newPathResolver finds the metadata columns whose paths refer to files. required lists the columns that the user
 // needs (Options.Required). If skip is not nil, rows that lack a file in such a column are passed to it and omitted.
 func newPathResolver(
-	ctx context.Context, files []source.File, blocks []*metadataBlock, required []string, isOldIndex bool,
+	ctx context.Context, files []source.File, blocks []*metadataBlock, required []string, trustsIndex bool,
 	skip func(*format.RowError) error,
 ) (*pathResolver, error) {
 	l := &pathResolver{
@@ -76,7 +76,7 @@ func newPathResolver(
 		isListed:    make([]bool, len(files)),
 		refColumns:  map[string]bool{},
 		columns:     map[string]mediaColumn{},
-		isOldIndex:  isOldIndex,
+		trustsIndex: trustsIndex,
 	}
 	isSample := format.MemoizeByExt(format.IsMediaFile)
 	for i, f := range files {
@@ -99,7 +99,7 @@ func newPathResolver(
 		_, missing = l.findMediaColumns(blocks)
 	}
 	main, isMainResolved := l.columns[format.FileName]
-	if err := missing[format.FileName]; err != nil && (hasImages || !isOldIndex && isMainResolved && !names[main.name]) {
+	if err := missing[format.FileName]; err != nil && (hasImages || !trustsIndex && isMainResolved && !names[main.name]) {
 		if isMainResolved { // otherwise every row would be skipped
 			err = fault.Optionf("%w; restore the file, or set Options.SkipBad to skip such rows", err)
 		}
@@ -112,7 +112,7 @@ func newPathResolver(
 				"already exists; rename the existing column", blocks[0].file.Name, name, to.name))
 			delete(l.columns, name)
 		case missing[name] == nil:
-		case isResolved && !isOldIndex:
+		case isResolved && !trustsIndex:
 			to.missing = fault.Optionf("%w; restore the file, or set Options.SkipBad to skip the rows that lack a file in column %q",
 				missing[name], to.name)
 			l.columns[name] = to
@@ -173,7 +173,7 @@ func (l *pathResolver) skipRowsWithMissingFiles(
 			to, isResolved := l.columns[c.Name]
 			isMain, isNamed := c.Name == format.FileName, slices.Contains(required, to.name)
 			isMainImage, staysText := isMain && hasImages, to.isPathColumn && names[to.name]
-			isRequired := isMainImage || !l.isOldIndex && !staysText && (isMain || isNamed || len(required) == 0)
+			isRequired := isMainImage || !l.trustsIndex && !staysText && (isMain || isNamed || len(required) == 0)
 			if !isResolved || !isRequired {
 				continue
 			}

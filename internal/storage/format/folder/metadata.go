@@ -50,7 +50,7 @@ func (d *folder) openWithMetadata(ctx context.Context, tables []source.File) ([]
 		return nil, err
 	}
 	all := slices.Concat(blocks...)
-	resolver, err := newPathResolver(ctx, d.Files, all, d.Required, d.Choice.IsOldIndex, d.Mode.Skip)
+	resolver, err := newPathResolver(ctx, d.Files, all, d.Required, d.Choice.TrustsIndex, d.Mode.Skip)
 	if err != nil {
 		return nil, err
 	}

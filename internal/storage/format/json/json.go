@@ -93,7 +93,7 @@ func open(ctx context.Context, set *format.Set) ([]format.Part, error) {
 			mode:          set.Mode,
 			wanted:        set.Wanted,
 			isOnlyFile:    isOnlyFile,
-			isOldIndex:    set.Choice.IsOldIndex,
+			trustsIndex:   set.Choice.TrustsIndex,
 		}
 		return []format.Part{{Name: in.Name, Rows: -1, Read: f.read}}, nil
 	})(ctx, set)
@@ -137,7 +137,7 @@ type file struct {
 	wanted        format.Wanted
 	initialLayout fileLayout // the layout implied by the user's options and the file extension
 	isOnlyFile    bool       // whether this is the dataset's only file
-	isOldIndex    bool       // see format.Choice.IsOldIndex
+	trustsIndex   bool       // see format.Choice.TrustsIndex
 	// needsSequentialRead is set if segments that were decoded in parallel had incompatible columns. The file is then
 	// decoded again in order, which identifies the offending row.
 	needsSequentialRead atomic.Bool
@@ -188,7 +188,7 @@ func (f *file) detectLayout(ctx context.Context, l *text.Lines) (layout fileLayo
 	if hasMoreValues && f.initialLayout.orient == "" {
 		return f.initialLayout, "", nil
 	}
-	if s.err == nil && ambiguity != nil && !f.isOldIndex {
+	if s.err == nil && ambiguity != nil && !f.trustsIndex {
 		return layout, "", f.Err(ambiguity)
 	}
 	return layout, warning, s.err

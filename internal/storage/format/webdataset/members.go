@@ -139,7 +139,7 @@ func walkTar(ctx context.Context, file *format.File, choice format.Choice, archi
 	for ctx.Err() == nil {
 		h, err := files.Next()
 		if err == io.EOF && !in.eof { // the archive has a proper end marker
-			if choice.IsOldIndex {
+			if choice.TrustsIndex {
 				_, err := io.Copy(io.Discard, in)
 				return explainTruncation(err)
 			}
@@ -162,7 +162,7 @@ func walkTar(ctx context.Context, file *format.File, choice format.Choice, archi
 		if !isSeekable || isSparse {
 			m.offset = -1
 		}
-		if !choice.IsOldIndex {
+		if !choice.TrustsIndex {
 			m.assignToSample(ctx)
 		} else if m.key, m.column = splitMemberName(m.name); m.key == "" || m.kind != tar.TypeReg {
 			continue
