@@ -37,7 +37,7 @@ func (c *consumptionCounter) prepareResume(saved sampler.Cursor, newPlan *sampli
 	if err != nil {
 		return restoredCounts{}, err
 	}
-	if len(run.counts) == 0 { // an earlier release saved the cursor
+	if len(run.counts) == 0 { // the cursor has no counts
 		return r, nil // r.counts stays nil, which means unknown
 	}
 	rank, world := c.data.cfg.Rank, max(1, c.data.cfg.World)

@@ -65,7 +65,7 @@ func (r savedStreamRun) containsOnlyRank(rank, worldSize int) bool {
 }
 
 // checkRanks returns an error unless the checkpoint contains exactly one set of row counts per rank. It also accepts
-// checkpoints from earlier releases, which contain no counts.
+// checkpoints that contain no counts.
 func (r savedStreamRun) checkRanks() error {
 	if len(r.counts) == 0 {
 		return nil

@@ -21,7 +21,7 @@ type openedDataset struct {
 
 	epochLimit *singleEpochLimit // nil unless all epochs would omit the same rows
 
-	imageCorrections []string // the reasons why v0.12.0 decoded the images to other values
+	imageCorrections []string // see imaging.BatchDecoder.Corrections
 
 	transformSem *semaphore.Weighted // limits the number of concurrent stream transforms
 }

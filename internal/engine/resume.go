@@ -21,7 +21,7 @@ type resumer struct {
 	*openedDataset
 	initialPlan *samplingPlan     // the plan for a run that starts from the beginning
 	savedFiles  fingerprint.Files // the fingerprint in the cursor
-	correction  string            // says why an earlier release has saved the cursor for different rows, or is ""
+	correction  string            // says why the cursor was saved for different rows (see migrate.go), or is ""
 	isMidStep   bool              // whether the cursor is between two batches of an optimizer step
 }
 

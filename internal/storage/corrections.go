@@ -2,7 +2,7 @@ package storage
 
 import "github.com/shardfeed/shardfeed/internal/storage/format"
 
-// logCorrections makes o.corrections return the sorted reasons why v0.12.0 read different rows or labels from the dataset
+// logCorrections makes o.corrections return the sorted corrections (see format.NoteCorrection) of the dataset
 // that is being opened. See format.NoteCorrection. o must have its defaults.
 func (o *Options) logCorrections() {
 	log, reasons := format.CollectWarnings(o.Context)

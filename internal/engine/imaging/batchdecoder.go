@@ -28,7 +28,7 @@ type Config struct {
 type BatchDecoder struct {
 	// Columns describes the batches after Decode.
 	Columns []storage.Column
-	// Corrections lists the reasons why v0.12.0 decoded other values with the same options.
+	// Corrections lists the corrections that affect the decoded values. See migrate.go.
 	Corrections []string
 
 	aligner    *aligner                 // aligns the crops of a row's images; nil without geometric transforms

@@ -12,8 +12,8 @@ import (
 
 // This file checks that a source of a resumed run still has the rows that it was saved with. It compares the
 // source's sampling order and its facts (statements such as "60000 rows"). If the facts differ, growth.go checks that
-// rows were only appended. files.go compares the fingerprint of the files. Without one, as for custom data and in
-// states from before v0.13.0, the paths take its place.
+// rows were only appended. files.go compares the fingerprint of the files. Without one, as for custom data and the
+// states that migrate.go handles, the paths take its place.
 //
 // In each function, saved describes the source in the checkpoint, and current the source that is open now.
 

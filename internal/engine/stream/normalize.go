@@ -63,7 +63,7 @@ func (s *Stream) normalizePackedColumns(output *transformOutput) error {
 			return s.columnMismatchError(output)
 		}
 	}
-	// Size limits decide which documents are packed together, and states saved by earlier releases assume sizes without
+	// Size limits decide which documents are packed together, and saved states assume sizes without
 	// the late columns. Count their bytes, so that they can be subtracted from the output's size.
 	lateColumns := columns[len(columns)-s.numLateColumns:]
 	for _, c := range lateColumns {

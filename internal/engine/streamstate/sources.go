@@ -102,7 +102,7 @@ func (cfg RunConfig) describeSource(source view.Source, slots int, autoLanes []i
 		summarize := func(properties string) string {
 			return fmt.Sprintf("%d rows in the order %.4x", source.Rows(), sha256.Sum256(fmt.Append(nil, properties, order)))
 		}
-		if saved == summarize(strings.Join(source.PropertiesWithAllSelections(), ", ")) { // the form of v0.12.0
+		if saved == summarize(strings.Join(source.PropertiesWithAllSelections(), ", ")) {
 			return saved, err
 		}
 		return summarize(properties), err

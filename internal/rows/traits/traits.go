@@ -38,7 +38,7 @@ type Traits struct {
 	HasUnknownTime bool
 	// Files lists the files of the table, for the fingerprint in a saved position. It is nil for data without files.
 	Files *fingerprint.Listing
-	// Corrections lists the reasons why v0.12.0 read different rows or labels from the same files. It is usually nil.
+	// Corrections lists the corrections that affect the rows or labels (see format.NoteCorrection). It is usually nil.
 	Corrections []string
 	// FixedLists has the length of each list column that contains vectors, such as embeddings, rather than sequences.
 	// It is set only with Options.MaxLength or Options.PadMultiple, which don't apply to those columns.

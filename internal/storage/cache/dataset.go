@@ -270,7 +270,7 @@ func (d *dataset) loadMetadata(ctx context.Context) error {
 	if a.VariantKey != d.variantKey || a.Listing != d.listingHash {
 		return fs.ErrNotExist
 	}
-	if d.index == nil && a.Layout == nil { // written by an earlier release; the layout can be rebuilt from the scan log
+	if d.index == nil && a.Layout == nil { // a missing layout can be rebuilt from the scan log
 		return fs.ErrNotExist
 	}
 	if err := cachedir.Check(ctx, d.columnsDir()); err != nil {

@@ -79,5 +79,5 @@
 //   - One series of files may be spread over several directories.
 //   - A shard counts as missing only if the path, or the pattern in the card, would have selected it. If
 //     shards 3 and 4 are absent, *.parquet is an error, but train-0000[0-2]-* isn't.
-//   - An index from an earlier release repeats the warnings that it has stored.
+//   - An unchecked index (see index.Outdated) repeats the warnings that it has stored.
 package discover

@@ -234,7 +234,7 @@ func (j *Job) build(ctx context.Context, part, parts int) (*index.Index, error) 
 func (j *Job) removeStaleLogs(names ...string) error {
 	for _, name := range names {
 		text, err := disk.ReadFile(strings.TrimSuffix(name, ".notes") + ".stamp")
-		if fault.IsStorageFailure(err) { // it may be absent, because earlier releases wrote no stamp file
+		if fault.IsStorageFailure(err) { // it may be absent, because a stamp file is optional
 			return err
 		}
 		listing, stamp, _ := strings.Cut(string(text), " ")

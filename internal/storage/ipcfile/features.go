@@ -139,7 +139,7 @@ func (f *features) find(column string) (found feature, err error) {
 	}
 	at := f.parsed.root
 	for len(at) > 0 {
-		if list := []json.RawMessage(nil); at[0] == '[' { // the legacy notation for a list
+		if list := []json.RawMessage(nil); at[0] == '[' { // the datasets library's short notation for a list
 			if json.Unmarshal(at, &list) != nil || len(list) != 1 {
 				return found, nil
 			}

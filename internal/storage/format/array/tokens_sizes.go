@@ -30,7 +30,7 @@ func (f *tokenFile) checkSizeAgainstIndex(ctx context.Context, size int64) error
 			return nil
 		}
 		if !source.IsRemote(f.Name) {
-			// Force a lookup on disk, because dataset indexes from earlier releases do not list the .index file.
+			// Force a lookup on disk, because a dataset index may not list the .index file.
 			file = source.File{Name: f.Name}
 		}
 		ends, err := source.Sibling(ctx, file, indexName)

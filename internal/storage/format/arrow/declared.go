@@ -12,13 +12,13 @@ import (
 )
 
 // declaredTypes returns the types of the schema's top-level fields, for format.Part.Declared. It omits
-// unsupported fields, and values that earlier releases stored as flattened columns plus a lossless JSON column.
+// unsupported fields, and values that are stored as flattened columns plus a lossless JSON column.
 func (n *File) declaredTypes(schema *arrow.Schema, hints *ipcfile.File) (types []coltype.Type, err error) {
 	err = ipcfile.Guard(func() error {
 		for i, field := range schema.Fields() {
 			m := hints.Meanings()[field.Name]
-			isLegacy := m.Exact || m.Member && !m.Typed
-			if isLegacy || n.unsupported[i] != "" {
+			hasExactColumn := m.Exact || m.Member && !m.Typed
+			if hasExactColumn || n.unsupported[i] != "" {
 				continue
 			}
 			e, err := newEncoder(hints, field.Name, field, n.originalField(i, field))
@@ -78,7 +78,7 @@ func (e *encoder) declaredType() coltype.Type {
 		if e.numberType == value.Bool {
 			t.Kind = coltype.Bool
 		}
-	case value.Numbers: // earlier releases stored these lists as bytes
+	case value.Numbers: // these lists are stored as bytes
 		t.Of = []coltype.Type{{}}
 	case value.List, value.Struct:
 		for _, below := range e.children {

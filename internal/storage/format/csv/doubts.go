@@ -37,7 +37,7 @@ func (t *rowReader) addDoubt(line int, message string, args ...any) {
 	}
 }
 
-// checkStructure returns the first doubt about the start of the file, or else notes where v0.12.0 read it differently.
+// checkStructure returns the first doubt about the start of the file, or else notes its corrections.
 func (t *rowReader) checkStructure(ctx context.Context) error {
 	t.isChecked = true
 	switch {

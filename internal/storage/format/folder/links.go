@@ -167,7 +167,7 @@ func (l *pathResolver) skipRowsWithMissingFiles(
 ) error {
 	var bad []*format.RowError
 	skipped := map[metadataRow]bool{}
-	wasSkipped := map[metadataRow]bool{} // by v0.12.0, which required only images and the columns that the user had named
+	skippedAnyway := map[metadataRow]bool{} // the rows that lack an image or a named column; skipping any other is a correction
 	for _, m := range blocks {
 		for _, c := range m.columns {
 			to, isResolved := l.columns[c.Name]
@@ -186,7 +186,7 @@ func (l *pathResolver) skipRowsWithMissingFiles(
 					skipped[at], bad = true, append(bad, l.missingFileError(m, row, name))
 				}
 				if isMainImage || isNamed && to.isPathColumn {
-					wasSkipped[at] = true
+					skippedAnyway[at] = true
 				}
 			})
 		}
@@ -200,7 +200,7 @@ func (l *pathResolver) skipRowsWithMissingFiles(
 		}
 	}
 	l.skipped = skipped
-	if len(wasSkipped) < len(skipped) {
+	if len(skippedAnyway) < len(skipped) {
 		format.NoteCorrection(ctx, "rows whose clip or mask is missing are now skipped")
 	}
 	// The cache replays this warning in later runs, which do not call skip.

@@ -10,7 +10,7 @@ import (
 )
 
 // Most archives contain nothing but their samples, so format.Options.Members need not list them. This file defines what
-// is read without that list. Indexes and saved states of v0.12.0 and earlier have no list, so the definition must not change.
+// is read without that list. Indexes and saved states without a list depend on it, so the definition must not change.
 
 // addDefaultMembers adds the media files of archives to d, with their captions or metadata files. It takes their names as
 // they are stored, and omits links and names that begin with "." or "__". The classes are below the directory that
