@@ -74,7 +74,7 @@ type Target interface {
 // Target returns the target that j.Out names.
 func (j Job) Target() Target {
 	if upload.IsURL(j.Out) {
-		return &store{Job: j, watcher: upload.Watcher{URL: j.Out}}
+		return &store{Job: j, watcher: upload.Watcher{URL: j.Out, Session: j.Session}}
 	}
 	return &folder{Job: j, dir: job.Dir(j.Out, j.Suffix)}
 }

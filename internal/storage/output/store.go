@@ -28,7 +28,7 @@ func (s *store) Name() string { return s.Out }
 // readReceipt reads the receipt file, which identifies the job that wrote a finished output. It returns an Occupied
 // error if there is no receipt.
 func (s *store) readReceipt(ctx context.Context) ([]byte, error) {
-	text, err := upload.ReadFile(ctx, s.Out, s.Receipt)
+	text, err := upload.ReadFile(ctx, s.Session, s.Out, s.Receipt)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, Occupied(s.Out)
 	}
@@ -59,7 +59,7 @@ func (s *store) Status(ctx context.Context) (Status, error) {
 		first = slices.Min(s.Tables)
 	}
 	// Read the manifest last, because a join writes it before removing the records.
-	index, err := ignoreNotExist(upload.ReadFile(ctx, s.Out, path.Join(first, "index.json")))
+	index, err := ignoreNotExist(upload.ReadFile(ctx, s.Session, s.Out, path.Join(first, "index.json")))
 	if index != nil {
 		status.Receipt, err = s.readReceipt(ctx)
 	}
@@ -76,7 +76,7 @@ func (s *store) convertPart(p upload.Part) Part {
 
 func (s *store) Announce(ctx context.Context) error { return upload.Announce(ctx, s.Out, s.Config) }
 
-func (s *store) Discard(ctx context.Context) error { return upload.Discard(ctx, s.Out) }
+func (s *store) Discard(ctx context.Context) error { return upload.Discard(ctx, s.Session, s.Out) }
 
 func (s *store) begin(ctx context.Context) (attempt, error) {
 	a, err := upload.Begin(ctx, s.Out, s.Config)

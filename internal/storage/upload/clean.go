@@ -86,12 +86,12 @@ func (o output) removeCommitFiles(ctx context.Context, commits []*commit, keep m
 
 // Discard removes all objects that attempts have written for an unfinished output, so that it can be written
 // with a different plan. It does nothing if there is an index.json. No attempt should be running.
-func Discard(ctx context.Context, url string) error {
+func Discard(ctx context.Context, session *Session, url string) error {
 	out, err := parseOutput(url)
 	if err != nil {
 		return err
 	}
-	ctx = sourceContext(ctx)
+	ctx = session.sourceContext(ctx)
 	found, err := out.list(ctx, "")
 	if err != nil || slices.ContainsFunc(found.others, isManifest) {
 		return err

@@ -9,12 +9,12 @@ import (
 
 // ReadFile returns the content of a file written by Join. name is relative to url. The content is valid only if the
 // output is finished. If the file does not exist, the error wraps fs.ErrNotExist.
-func ReadFile(ctx context.Context, url, name string) ([]byte, error) {
+func ReadFile(ctx context.Context, session *Session, url, name string) ([]byte, error) {
 	out, err := parseOutput(url)
 	if err != nil {
 		return nil, err
 	}
-	return out.get(sourceContext(ctx), name)
+	return out.get(session.sourceContext(ctx), name)
 }
 
 // Size is the size of a table.
@@ -24,12 +24,12 @@ type Size struct {
 }
 
 // SizeOf returns the size of the finished table at url. It downloads no shard.
-func SizeOf(ctx context.Context, url string) (Size, error) {
+func SizeOf(ctx context.Context, session *Session, url string) (Size, error) {
 	out, err := parseOutput(url)
 	if err != nil {
 		return Size{}, err
 	}
-	ctx = sourceContext(ctx)
+	ctx = session.sourceContext(ctx)
 	text, err := out.get(ctx, manifest.Name)
 	if err != nil {
 		return Size{}, err

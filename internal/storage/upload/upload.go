@@ -51,6 +51,8 @@ type Config struct {
 	// Tables names the subdirectories that get shards, such as splits. If it is empty, the only
 	// table is the prefix itself, whose name is "".
 	Tables []string
+	// Session may be nil.
+	Session *Session
 }
 
 // Attempt writes one part of an output. It is not safe for concurrent use.
@@ -121,7 +123,7 @@ func newAttempt(ctx context.Context, url string, cfg Config) (*Attempt, error) {
 	if err != nil {
 		return nil, fmt.Errorf("%s: the upload plan is not valid JSON: %w", out, err)
 	}
-	ctx = sourceContext(ctx)
+	ctx = cfg.Session.sourceContext(ctx)
 	if cfg.Announced {
 		source.AssumeReachable(ctx, url)
 	}

@@ -1,7 +1,6 @@
 package upload_test
 
 import (
-	"context"
 	"encoding/json"
 	"errors"
 	"io/fs"
@@ -220,7 +219,7 @@ func TestUploadResumesOnlyWithSameSettings(t *testing.T) {
 		wantRows(t, from, 101)
 		return writeTable(to, 501)
 	}))
-	check(t, errors.Join(a.Join(parts, nil), a.Clean(), upload.Discard(t.Context(), s.url)))
+	check(t, errors.Join(a.Join(parts, nil), a.Clean(), upload.Discard(t.Context(), nil, s.url)))
 	wantRows(t, s.url, 100, 501, 102)
 	if keys := s.Keys(); len(keys) != 5 {
 		t.Errorf("unexpected bucket contents after cleanup: %q", keys)
@@ -240,7 +239,7 @@ func TestDiscardInvalidatesRunningAttempt(t *testing.T) {
 	check(t, err)
 	s.Put("out/mine", nil)
 	s.Put("out/.upload/classes-"+strings.Repeat("0", 64), []byte("{}"))
-	check(t, upload.Discard(t.Context(), s.url))
+	check(t, upload.Discard(t.Context(), nil, s.url))
 	if keys := s.Keys(); !slices.Equal(keys, []string{"out/mine"}) {
 		t.Errorf("unexpected bucket contents after cleanup: %q", keys)
 	}
@@ -400,10 +399,10 @@ var outage = testserver.First(4, testserver.Status(http.StatusInternalServerErro
 func TestRequestsAreRetriedDuringOutage(t *testing.T) {
 	s := newTestBucket(t)
 	check(t, upload.Announce(t.Context(), s.url, upload.Config{}))
-	session := func(url string) context.Context {
-		ctx := upload.WithSession(t.Context(), nil)
-		upload.AssumeReachable(ctx, url)
-		return ctx
+	session := func(url string) *upload.Session {
+		session := upload.NewSession(nil)
+		session.AssumeReachable(url)
+		return session
 	}
 	afterOneAnswer := func(i int, w http.ResponseWriter, r *http.Request) http.ResponseWriter {
 		if i == 0 {
@@ -427,10 +426,10 @@ func TestRequestsAreRetriedDuringOutage(t *testing.T) {
 		return errors.Join(first, second)
 	})
 	run("ReadFile", outage, func(url string) error {
-		_, err := upload.ReadFile(session(url), url, ".upload/plan.json")
+		_, err := upload.ReadFile(t.Context(), session(url), url, ".upload/plan.json")
 		return err
 	})
-	run("Discard", outage, func(url string) error { return upload.Discard(session(url), url+"2") })
+	run("Discard", outage, func(url string) error { return upload.Discard(t.Context(), session(url), url+"2") })
 	run("a task", outage, func(url string) error {
 		a, err := upload.Begin(t.Context(), url, upload.Config{Announced: true})
 		if err != nil {

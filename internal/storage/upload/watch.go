@@ -10,17 +10,15 @@ import (
 
 	"github.com/shardfeed/shardfeed/internal/base/parallel"
 	"github.com/shardfeed/shardfeed/internal/storage/manifest"
-	"github.com/shardfeed/shardfeed/internal/storage/source"
 )
 
 // Watcher follows the progress of an output. It writes nothing.
 type Watcher struct {
-	URL string
+	URL     string
+	Session *Session // if nil, the first call of Status sets it
 
 	cache sync.Map // maps a part number to its cachedProgress
-
-	once    sync.Once
-	session context.Context // the session used when the caller's context has none
+	once  sync.Once
 }
 
 // cachedProgress caches the progress read from a part's most recent log record.
@@ -36,7 +34,12 @@ func (w *Watcher) Status(ctx context.Context) (planned json.RawMessage, parts []
 	if err != nil {
 		return nil, nil, err
 	}
-	ctx = w.sourceContext(ctx)
+	w.once.Do(func() {
+		if w.Session == nil {
+			w.Session = NewSession(nil)
+		}
+	})
+	ctx = w.Session.sourceContext(ctx)
 	found, err := out.list(ctx, manifest.UploadDir)
 	if err != nil || !found.has(planName) {
 		return nil, nil, err
@@ -63,16 +66,6 @@ func (w *Watcher) Status(ctx context.Context) (planned json.RawMessage, parts []
 	}
 	parts, err = w.readProgress(ctx, out, found, stored.Parts)
 	return stored.Plan, parts, err
-}
-
-// sourceContext returns a context for calls to package source. If ctx has no session, it uses one that is shared by
-// all calls to w.Status.
-func (w *Watcher) sourceContext(ctx context.Context) context.Context {
-	if hasSession(ctx) {
-		return sourceContext(ctx)
-	}
-	w.once.Do(func() { w.session = sourceContext(context.Background()) })
-	return source.WithSessionOf(ctx, w.session)
 }
 
 // readProgress returns the progress of each part, taken from its most recent log record in found. Records that are

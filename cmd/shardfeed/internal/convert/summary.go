@@ -18,17 +18,19 @@ type summary struct {
 }
 
 // printSummary prints the row count, shard count and total size of the dataset in dir as JSON.
-func printSummary(ctx context.Context, dir string) error {
-	size, err := datasetSize(ctx, dir)
+func printSummary(ctx context.Context, dir string, warn func(string)) error {
+	size, err := datasetSize(ctx, dir, warn)
 	if err != nil {
 		return err
 	}
 	return json.NewEncoder(os.Stdout).Encode(summary{size.Rows, size.Shards, size.Bytes, dir})
 }
 
-func datasetSize(ctx context.Context, dir string) (upload.Size, error) {
+func datasetSize(ctx context.Context, dir string, warn func(string)) (upload.Size, error) {
 	if upload.IsURL(dir) {
-		return upload.SizeOf(ctx, dir)
+		session := upload.NewSession(warn)
+		session.AssumeReachable(dir) // the conversion has just written there
+		return upload.SizeOf(ctx, session, dir)
 	}
 	table, err := storage.Open(dir, storage.Options{Nulls: true})
 	if err != nil {

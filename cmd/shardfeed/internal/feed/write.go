@@ -203,9 +203,9 @@ func (s *server) serveWrite(ctx context.Context, c callConn, args Writing) {
 		fmt.Fprintln(os.Stderr, "shardfeed.write:", printable.Text(redact.Text(message)))
 	}
 	// not cancelable: the write saves its rows and stops when its input ends
-	ctx = upload.WithSession(context.WithoutCancel(ctx), warn)
+	ctx = context.WithoutCancel(ctx)
 	var result writeResult
-	if err := writing.Write(ctx, args.Out, args.RowsPerShard, c.socket, c.socket, &w.blocks); err != nil {
+	if err := writing.Write(ctx, upload.NewSession(warn), args.Out, args.RowsPerShard, c.socket, c.socket, &w.blocks); err != nil {
 		result = writeResult{printable.Text(redact.Text(cmp.Or(err.Error(), "the write failed"))), writing.ExceptionName(err)}
 	}
 	_ = json.NewEncoder(c.socket).Encode(map[string]writeResult{"ended": result}) // Python may have exited

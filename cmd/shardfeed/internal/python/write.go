@@ -35,24 +35,24 @@ func newWriteCommand() *cobra.Command {
 				return err
 			}
 			ignoreTerminationSignals()
-			ctx := upload.WithSession(cmd.Context(), newWarningPrinter(warnings))
+			ctx, session := cmd.Context(), upload.NewSession(newWarningPrinter(warnings))
 			if reached && upload.IsURL(out) {
-				upload.AssumeReachable(ctx, out)
+				session.AssumeReachable(out)
 			}
 			input, answers := cmd.InOrStdin(), cmd.OutOrStdout()
 			switch action {
 			case "write":
-				err = writing.Write(ctx, out, rows, input, answers, nil)
+				err = writing.Write(ctx, session, out, rows, input, answers, nil)
 			case "check", "check-again":
-				err = checkOutput(ctx, out, action == "check-again", input, answers)
+				err = checkOutput(ctx, session, out, action == "check-again", input, answers)
 			case "watch":
-				err = writing.Watch(ctx, out, input, answers)
+				err = writing.Watch(ctx, session, out, input, answers)
 			case "begin":
-				err = writing.Begin(ctx, out, input, answers)
+				err = writing.Begin(ctx, session, out, input, answers)
 			case "discard":
-				err = writing.Discard(ctx, out, input, answers)
+				err = writing.Discard(ctx, session, out, input, answers)
 			case "join":
-				err = writing.Join(ctx, out, answers)
+				err = writing.Join(ctx, session, out, answers)
 			default:
 				return cli.Usagef("unknown action %q for the write command, which is for internal use by the Python package", action)
 			}
@@ -77,7 +77,7 @@ func newWriteCommand() *cobra.Command {
 // checkOutput verifies that out is writable and is not inside any of the source paths, which it reads from input as a
 // JSON list. If allowFinished is true, out may already contain a finished write, and a writing.EarlierJob is
 // written to responses.
-func checkOutput(ctx context.Context, out string, allowFinished bool, input io.Reader, responses io.Writer) error {
+func checkOutput(ctx context.Context, session *upload.Session, out string, allowFinished bool, input io.Reader, responses io.Writer) error {
 	var sources []string
 	if err := json.NewDecoder(input).Decode(&sources); err != nil {
 		return err
@@ -85,10 +85,10 @@ func checkOutput(ctx context.Context, out string, allowFinished bool, input io.R
 	if err := cli.CheckOutputOutsideSources(sources, out); err != nil {
 		return cli.Usage(err)
 	}
-	if err := writing.Check(ctx, out, allowFinished); err != nil || !allowFinished {
+	if err := writing.Check(ctx, session, out, allowFinished); err != nil || !allowFinished {
 		return err
 	}
-	earlier, err := writing.FindEarlierJob(ctx, out)
+	earlier, err := writing.FindEarlierJob(ctx, session, out)
 	if err != nil {
 		return err
 	}

@@ -9,6 +9,7 @@ import (
 
 	"github.com/shardfeed/shardfeed/internal/files/job"
 	"github.com/shardfeed/shardfeed/internal/storage/output"
+	"github.com/shardfeed/shardfeed/internal/storage/upload"
 )
 
 // jobSummary reports the settings and progress of a write job to the Python process that coordinates it.
@@ -92,8 +93,8 @@ func (o jobSummary) dropProbes() {
 
 // Check returns an error if out is not writable or already contains files. If allowFinished is true, it accepts the
 // output of a finished job. Check leaves no files behind.
-func Check(ctx context.Context, out string, allowFinished bool) error {
-	finished, err := Job{}.outputJob(out, pythonConn{}).Target().Check(ctx)
+func Check(ctx context.Context, session *upload.Session, out string, allowFinished bool) error {
+	finished, err := Job{}.outputJob(session, out, pythonConn{}).Target().Check(ctx)
 	if err == nil && finished && !allowFinished {
 		return output.Occupied(out)
 	}
@@ -102,9 +103,9 @@ func Check(ctx context.Context, out string, allowFinished bool) error {
 
 // Watch responds to each line of input with a line of JSON that summarizes the job's progress. If the request sets
 // "probes", the summary includes each part's probe.
-func Watch(ctx context.Context, out string, input io.Reader, responses io.Writer) error {
+func Watch(ctx context.Context, session *upload.Session, out string, input io.Reader, responses io.Writer) error {
 	c := newPythonConn(input, responses)
-	target := Job{}.outputJob(out, c).Target()
+	target := Job{}.outputJob(session, out, c).Target()
 	for {
 		var request struct{ Probes bool }
 		err := readJSONLine(c.in, &request)
@@ -129,17 +130,17 @@ func Watch(ctx context.Context, out string, input io.Reader, responses io.Writer
 
 // Begin reads a Job from the first line of input, and prepares out for parts that run with Job.Driven set. If
 // Job.Resume is set, any existing job must have the same settings. Otherwise, Begin discards the existing job.
-func Begin(ctx context.Context, out string, input io.Reader, responses io.Writer) error {
+func Begin(ctx context.Context, session *upload.Session, out string, input io.Reader, responses io.Writer) error {
 	c := newPythonConn(input, responses)
 	var j Job
 	if err := readJSONLine(c.in, &j); err != nil {
 		return err
 	}
 	j.Fingerprint = redactSecrets(j.Fingerprint)
-	if err := Check(ctx, out, j.Resume); err != nil {
+	if err := Check(ctx, session, out, j.Resume); err != nil {
 		return err
 	}
-	target := j.outputJob(out, c).Target()
+	target := j.outputJob(session, out, c).Target()
 	if !j.Resume {
 		if err := target.Discard(ctx); err != nil {
 			return err
@@ -158,14 +159,14 @@ func Begin(ctx context.Context, out string, input io.Reader, responses io.Writer
 
 // Discard removes the unfinished job for out, if there is one. While it waits for another
 // process, it exchanges lines with Python as Write does.
-func Discard(ctx context.Context, out string, input io.Reader, responses io.Writer) error {
-	return Job{}.outputJob(out, newPythonConn(input, responses)).Target().Discard(ctx)
+func Discard(ctx context.Context, session *upload.Session, out string, input io.Reader, responses io.Writer) error {
+	return Job{}.outputJob(session, out, newPythonConn(input, responses)).Target().Discard(ctx)
 }
 
 // Join combines the finished parts of a job that ran with Job.Driven set into the final dataset. It responds with a
 // JSON summary of the job.
-func Join(ctx context.Context, out string, responses io.Writer) error {
-	target := Job{}.outputJob(out, pythonConn{}).Target()
+func Join(ctx context.Context, session *upload.Session, out string, responses io.Writer) error {
+	target := Job{}.outputJob(session, out, pythonConn{}).Target()
 	o, err := loadJobSummary(ctx, out, target)
 	if err != nil {
 		return err
@@ -175,7 +176,7 @@ func Join(ctx context.Context, out string, responses io.Writer) error {
 		return incomplete
 	}
 	j := Job{Parts: o.Parts, Resume: true, Driven: true, Fingerprint: o.latest, EarlierPlan: o.Plan}
-	p := &part{Job: j, out: out, hasSentStatus: true}
+	p := &part{Job: j, session: session, out: out, hasSentStatus: true}
 	complete, err := p.run(ctx, output.Writer{}, true)
 	if err != nil {
 		return err

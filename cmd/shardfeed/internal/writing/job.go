@@ -68,8 +68,8 @@ var ErrOvertaken = errors.New("another process is writing the same rows")
 //
 // Unless the part is already done, its rows follow as blocks. Blocks that the input refers to by ID are looked up in
 // blocks, which may be nil.
-func Write(ctx context.Context, out string, rowsPerShard int, input io.Reader, responses io.Writer, blocks *BlockStore) error {
-	p := &part{pythonConn: newPythonConn(input, responses), out: out, blocks: blocks}
+func Write(ctx context.Context, session *upload.Session, out string, rowsPerShard int, input io.Reader, responses io.Writer, blocks *BlockStore) error {
+	p := &part{pythonConn: newPythonConn(input, responses), session: session, out: out, blocks: blocks}
 	var request struct {
 		Job *Job
 		// Schema is an empty Arrow stream that carries the source's schema, if Python reads the source itself.
@@ -101,7 +101,7 @@ func Write(ctx context.Context, out string, rowsPerShard int, input io.Reader, r
 // run writes this part of the job using w.Write. If shouldJoin is true and all parts are done, it also combines them
 // into the final dataset. It reports whether that dataset is complete.
 func (p *part) run(ctx context.Context, w output.Writer, shouldJoin bool) (complete bool, err error) {
-	j := p.outputJob(p.out, p.pythonConn)
+	j := p.outputJob(p.session, p.out, p.pythonConn)
 	p.committer = tableCommitter{dir: j.Target().Name(), isObjectStore: upload.IsURL(p.out)}
 	p.savesPartialShards = !p.committer.isObjectStore && !p.isTemporary
 	if !p.Driven && !p.isTemporary {
@@ -134,6 +134,7 @@ func (p *part) shouldDiscard(err error) bool {
 type part struct {
 	Job
 	pythonConn
+	session       *upload.Session
 	out           string
 	committer     tableCommitter
 	hasSentStatus bool            // whether a status message has been sent to Python

@@ -136,7 +136,7 @@ func (p fakePython) runJob(t *testing.T, out string) error {
 		}
 	}
 	input := io.MultiReader(jsonLineReader(request), io.LimitReader(&p.input, int64(p.maxBytes)))
-	return Write(t.Context(), out, p.rowsPerShard, input, &p, nil)
+	return Write(t.Context(), nil, out, p.rowsPerShard, input, &p, nil)
 }
 
 func (p fakePython) mustRunJob(t *testing.T, out string) {
@@ -250,7 +250,7 @@ func (p destination) checkEmpty(t *testing.T) {
 func (p destination) readJobSummary(t *testing.T) (o jobSummary) {
 	t.Helper()
 	var answer bytes.Buffer
-	if err := errors.Join(Watch(t.Context(), p.out, jsonLineReader(nil), &answer), json.Unmarshal(answer.Bytes(), &o)); err != nil {
+	if err := errors.Join(Watch(t.Context(), nil, p.out, jsonLineReader(nil), &answer), json.Unmarshal(answer.Bytes(), &o)); err != nil {
 		t.Fatal(err)
 	}
 	return o
@@ -455,7 +455,7 @@ func TestNonResumableWriteIsAtomicAndNeverOverwrites(t *testing.T) {
 			t.Errorf("got %d shards, want 5", got)
 		}
 		before := p.files()
-		for _, err := range []error{fakePython{Job: job}.runJob(t, p.out), fakePython{Job: Job{Parts: 1}}.runJob(t, p.out), Check(t.Context(), p.out, true)} {
+		for _, err := range []error{fakePython{Job: job}.runJob(t, p.out), fakePython{Job: Job{Parts: 1}}.runJob(t, p.out), Check(t.Context(), nil, p.out, true)} {
 			if !errors.Is(err, fs.ErrExist) {
 				t.Errorf("got %v for a finished output", err)
 			}
@@ -500,7 +500,7 @@ func TestDriverCanBeginDiscardAndFinishJob(t *testing.T) {
 	forEachDestination(t, func(t *testing.T, newPlace func(*testing.T) destination) {
 		p, ctx := newPlace(t), t.Context()
 		begin := func(j Job) error {
-			return Begin(ctx, p.out, jsonLineReader(j), io.Discard)
+			return Begin(ctx, nil, p.out, jsonLineReader(j), io.Discard)
 		}
 		part := func(j Job, i int) fakePython {
 			j.Part, j.Driven, j.Resume, j.rowsPerShard = i, true, true, 5
@@ -510,7 +510,7 @@ func TestDriverCanBeginDiscardAndFinishJob(t *testing.T) {
 		if err := part(old, 0).runJob(t, p.out); err == nil {
 			t.Error("a part has run without its driver")
 		}
-		if err := Check(ctx, p.out, false); err != nil || p.readJobSummary(t).Parts != 0 {
+		if err := Check(ctx, nil, p.out, false); err != nil || p.readJobSummary(t).Parts != 0 {
 			t.Fatalf("before Begin: Check = %v with summary %+v, want nil and no parts", err, p.readJobSummary(t))
 		}
 		p.checkEmpty(t)
@@ -524,7 +524,7 @@ func TestDriverCanBeginDiscardAndFinishJob(t *testing.T) {
 			}
 			part(old, 0).mustRunJob(t, p.out)
 			if discard {
-				if err := Discard(ctx, p.out, jsonLineReader(nil), io.Discard); err != nil {
+				if err := Discard(ctx, nil, p.out, jsonLineReader(nil), io.Discard); err != nil {
 					t.Fatal(err)
 				}
 				p.checkEmpty(t)
@@ -538,7 +538,7 @@ func TestDriverCanBeginDiscardAndFinishJob(t *testing.T) {
 
 		part(job, 0).mustRunJob(t, p.out)
 		part(job, 1).mustRunJob(t, p.out)
-		checkInputError(t, Join(ctx, p.out, io.Discard), "some parts have not been written")
+		checkInputError(t, Join(ctx, nil, p.out, io.Discard), "some parts have not been written")
 		part(job, 2).mustRunJob(t, p.out)
 		job.Resume = true
 		for _, finished := range []bool{false, true} {
@@ -549,13 +549,13 @@ func TestDriverCanBeginDiscardAndFinishJob(t *testing.T) {
 			if o.Finished != finished || o.Progress[0].progress != (progress{22, 30, true}) || o.Progress[1].progress != (progress{0, 30, true}) {
 				t.Errorf("finished is %v: %+v", finished, o)
 			}
-			if err := errors.Join(Join(ctx, p.out, io.Discard), Discard(ctx, p.out, jsonLineReader(nil), io.Discard)); err != nil {
+			if err := errors.Join(Join(ctx, nil, p.out, io.Discard), Discard(ctx, nil, p.out, jsonLineReader(nil), io.Discard)); err != nil {
 				t.Fatal(err)
 			}
 			part(job, 0).mustRunJob(t, p.out)
 			p.verifyAndReadShards(t)
 		}
-		if err := Check(ctx, p.out, false); !errors.Is(err, fs.ErrExist) {
+		if err := Check(ctx, nil, p.out, false); !errors.Is(err, fs.ErrExist) {
 			t.Errorf("got %v for a finished output", err)
 		}
 	})

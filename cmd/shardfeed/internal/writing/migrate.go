@@ -4,6 +4,8 @@ import (
 	"context"
 	"encoding/json"
 	"slices"
+
+	"github.com/shardfeed/shardfeed/internal/storage/upload"
 )
 
 // Releases up to v0.5.0 wrote jobs of the versions 1 to 3, whose probes and column types cannot be reproduced.
@@ -64,7 +66,7 @@ func (e *EarlierJob) addSettings(s state) {
 }
 
 // FindEarlierJob describes the job that writes to out, if it was started with an earlier format version.
-func FindEarlierJob(ctx context.Context, out string) (EarlierJob, error) {
-	o, err := loadJobSummary(ctx, out, Job{}.outputJob(out, pythonConn{}).Target())
+func FindEarlierJob(ctx context.Context, session *upload.Session, out string) (EarlierJob, error) {
+	o, err := loadJobSummary(ctx, out, Job{}.outputJob(session, out, pythonConn{}).Target())
 	return o.Earlier, err
 }

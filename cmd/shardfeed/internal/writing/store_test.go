@@ -81,7 +81,7 @@ func TestNonEmptyOrReadOnlyBucketIsRejectedEarly(t *testing.T) {
 		t.Helper()
 		before := p.files()
 		offered := func(status) { t.Error("Python was asked for rows") }
-		for _, err := range []error{Check(t.Context(), out, true), fakePython{Job: Job{Parts: 1}, onStatus: offered}.runJob(t, out)} {
+		for _, err := range []error{Check(t.Context(), nil, out, true), fakePython{Job: Job{Parts: 1}, onStatus: offered}.runJob(t, out)} {
 			if err == nil || want != nil && !errors.Is(err, want) || !strings.Contains(err.Error(), out) {
 				t.Errorf("got %v, want %v with %s", err, want, out)
 			}

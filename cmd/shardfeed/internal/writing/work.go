@@ -6,6 +6,7 @@ import (
 
 	"github.com/shardfeed/shardfeed/internal/encoding/stablejson"
 	"github.com/shardfeed/shardfeed/internal/storage/output"
+	"github.com/shardfeed/shardfeed/internal/storage/upload"
 )
 
 // receiptName is the name of the file that marks an output as finished. It contains the final state of every part.
@@ -13,8 +14,9 @@ const receiptName = ".written"
 
 // outputJob converts j to an output.Job that writes to out. For a resumable job, the settings of j are stored as the
 // job's Plan, and are checked against those of any earlier attempt.
-func (j Job) outputJob(out string, c pythonConn) output.Job {
+func (j Job) outputJob(session *upload.Session, out string, c pythonConn) output.Job {
 	o := output.Job{Out: out, Suffix: ".writing", Receipt: receiptName, Waiting: c.reportWaiting}
+	o.Session = session
 	o.Part, o.Parts, o.Resume, o.Announced, o.Temporary = j.Part, j.Parts, j.Resume, j.Driven, j.isTemporary
 	if j.isTemporary {
 		return o
