@@ -108,6 +108,6 @@ func (c *codec) readFastJPEGLine(line []byte, x, y int) []byte {
 	return c.jpeg.Line(x, y, len(line)/4)
 }
 
-// FastBaseline reports whether the built-in decoder for baseline and progressive JPEG files is available on
+// hasFastJPEG reports whether the built-in decoder for baseline and progressive JPEG files is available on
 // this CPU. The decoder requires x86-64 with AVX2, and does not depend on an external library.
-func FastBaseline() bool { return fastjpeg.Available() }
+func hasFastJPEG() bool { return fastjpeg.Available() }

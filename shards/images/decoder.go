@@ -41,10 +41,6 @@ type Decoder struct {
 	MaxPixels int
 	// Alloc allocates the memory of batches. If it is nil, they use the Go heap.
 	Alloc batch.Allocator
-	// Warn is never called.
-	//
-	// Deprecated: An image whose values would be clipped is now an error.
-	Warn func(message string)
 
 	// Resize resizes the shorter side of each image to this length, and then crops the
 	// center, as torchvision's Resize and CenterCrop do. Set it instead of Crop.

@@ -8,16 +8,16 @@
 //
 // # Optional libraries
 //
-// On x86-64 with AVX2, a built-in decoder reads baseline and progressive JPEG files (see
-// [FastBaseline]). It produces the same pixels as libjpeg-turbo, but decodes only the cropped region.
+// On x86-64 with AVX2, a built-in decoder reads baseline and progressive JPEG files. It produces the
+// same pixels as libjpeg-turbo, but decodes only the cropped region.
 // CMYK and unusual JPEG files, and all JPEG files on other CPUs, are decoded by libjpeg-turbo
 // (Debian package libturbojpeg0), which is loaded at run time. If it is not installed, Go's standard
-// library is used, which is several times slower. [Library] reports which of the two is in use. For the
+// library is used, which is several times slower. For the
 // rare JPEG variants that the standard library does not support, the error asks for libjpeg-turbo, and
 // batch.ReplaceBad does not replace the sample.
 //
 // libdeflate (libdeflate0) and libwebp (libwebp7) are also loaded at run time. They speed up PNG and
-// WebP decoding without changing the result (see [PNGLibrary] and [WebPLibrary]).
+// WebP decoding without changing the result. "shardfeed doctor" reports which libraries are in use.
 //
 // # Compatibility with Pillow
 //
@@ -41,7 +41,7 @@ package images
 // # How decoding works
 //
 // Decoding is the most expensive step, so each entry point first determines which region of the image
-// it needs. A Decoder gets the region from its Crop. A Recipe and a [Replayer] apply their operations
+// it needs. A Decoder gets the region from its Crop. A Recipe and a replayer apply their operations
 // to a canvas (package internal/canvas), which only records crops, a resize and a flip until an
 // operation needs pixels. The codec (codec.go) then selects a decoder for the file and requests that
 // region, which the resize reads line by line.
@@ -52,10 +52,10 @@ package images
 //
 // # Deferred images
 //
-// A Replayer is Go's side of the Python package's deferred images, which
+// A replayer is Go's side of the Python package's deferred images, which
 // python/shardfeed/_deferred/__init__.py explains as a whole. Python records the calls that a Dataset
 // makes to Pillow instead of running them. At the end of a batch it sends the files and the recorded
-// operations (package internal/deferred) to the reader process, which calls [Replayer.Replay]
+// operations (package internal/deferred) to the reader process, which calls replayer.Replay
 // (replay.go).
 //
 // For example, Python has recorded a crop to (100, 50, 400, 350), a resize to 224×224 and a horizontal

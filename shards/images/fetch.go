@@ -44,19 +44,19 @@ func (d Decoder) Fetch(files func(context.Context, batch.Step) (*batch.Batch, er
 // If a file cannot be decoded or Crop panics, the function returns a *batch.SampleError for the
 // first row that failed. If Type cannot hold an image's values, it returns an ordinary error.
 func (d Decoder) Batches(limit int) func(context.Context, *batch.Batch) (*batch.Batch, error) {
-	decode := d.FramedBatches(limit)
+	decode := d.framedBatches(limit)
 	return func(ctx context.Context, in *batch.Batch) (*batch.Batch, error) { return decode(ctx, in, nil) }
 }
 
-// FramedBatches is like [Decoder.Batches], but the returned function also accepts a separate
+// framedBatches is like [Decoder.Batches], but the returned function also accepts a separate
 // [Decoder.Frame] for each row. If that slice is nil, d.Frame applies to all rows.
-func (d Decoder) FramedBatches(limit int) func(context.Context, *batch.Batch, []image.Point) (*batch.Batch, error) {
+func (d Decoder) framedBatches(limit int) func(context.Context, *batch.Batch, []image.Point) (*batch.Batch, error) {
 	// Only the batch that holds startLock may acquire decoders, so earlier batches finish first.
 	startLock, decoders := make(semaphore, 1), make(semaphore, max(1, limit))
 	var store partial.Store[rowKey, []byte]
 	return func(ctx context.Context, in *batch.Batch, frames []image.Point) (*batch.Batch, error) {
 		if frames != nil && len(frames) != len(in.Samples) {
-			return nil, fmt.Errorf("images: FramedBatches got %d frame sizes for %d rows, expected one per row",
+			return nil, fmt.Errorf("images: got %d frame sizes for %d rows, expected one per row",
 				len(frames), len(in.Samples))
 		}
 		out, err := d.newBatch(in)

@@ -12,9 +12,9 @@ import (
 	"github.com/shardfeed/shardfeed/shards/images/internal/fastjpeg"
 )
 
-// LacksLibrary reports whether file is a JPEG file that the standard library has to decode, because
+// lacksLibrary reports whether file is a JPEG file that the standard library has to decode, because
 // libjpeg-turbo is missing. The pixel values may then differ from Pillow's by up to 3 out of 255.
-func LacksLibrary(file []byte) bool {
+func lacksLibrary(file []byte) bool {
 	if !jpegFormat.matches(file) {
 		return false
 	}

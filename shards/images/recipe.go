@@ -21,7 +21,7 @@ type Recipe struct {
 	// Strict makes Run return an error if Python might produce a different result or raise an
 	// exception. This happens for unusual files, and for about 1 in 10,000 random crops. Only intact,
 	// non-animated JPEG, PNG, WebP and 8-bit PPM files are accepted. JPEG files that the built-in decoder
-	// does not handle (see [FastBaseline]) require libjpeg-turbo, and WebP files require libwebp.
+	// does not handle require libjpeg-turbo, and WebP files require libwebp.
 	Strict bool
 	// OnlyRGB makes Run return an error for files that Pillow opens in a mode other than RGB.
 	OnlyRGB bool

@@ -35,12 +35,9 @@ import (
 	"github.com/shardfeed/shardfeed/shards/images/internal/pixels"
 )
 
-// Replayer runs Pillow operations that the Python package has recorded (see "Deferred images" in
+// replayer runs Pillow operations that the Python package has recorded (see "Deferred images" in
 // doc.go). It is unrelated to resuming a loader. The zero value is ready to use.
-// It is used by the shardfeed command; Go programs should use a [Recipe].
-//
-// Deprecated: This is shardfeed's own plumbing. It keeps working, but programs don't need it.
-type Replayer struct {
+type replayer struct {
 	mu   sync.Mutex
 	idle []*replayWorker // a stack rather than a sync.Pool, so that the worker that cached the last file is reused first
 }
@@ -54,7 +51,7 @@ const (
 
 // Replay computes every result requested in inputs. It either writes the result's output, or records why
 // the result was rejected. widthFirst has the same meaning as [augment.Resize.WidthFirst].
-func (r *Replayer) Replay(inputs []deferred.Input, widthFirst bool) {
+func (r *replayer) Replay(inputs []deferred.Input, widthFirst bool) {
 	replay := func(_ context.Context, i int) error {
 		w := r.acquire()
 		w.widthFirst = widthFirst
@@ -72,7 +69,7 @@ func (r *Replayer) Replay(inputs []deferred.Input, widthFirst bool) {
 	}
 }
 
-func (r *Replayer) acquire() *replayWorker {
+func (r *replayer) acquire() *replayWorker {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if len(r.idle) == 0 {
@@ -83,7 +80,7 @@ func (r *Replayer) acquire() *replayWorker {
 	return w
 }
 
-func (r *Replayer) release(w *replayWorker) {
+func (r *replayer) release(w *replayWorker) {
 	if max(w.peakPixels, w.canvas.Capacity(), cap(w.codec.scaler.lines)/4) > maxRetainedPixels {
 		*w = replayWorker{}
 		debug.FreeOSMemory() // little else is allocated, so the next garbage collection may be minutes away

@@ -7,6 +7,7 @@ import (
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/base/fault"
+	"github.com/shardfeed/shardfeed/internal/imagehooks"
 	"github.com/shardfeed/shardfeed/internal/storage"
 	"github.com/shardfeed/shardfeed/shards/images"
 )
@@ -149,7 +150,7 @@ func chainDecoders(cfg Config, decoders []images.Decoder) (all []columnDecoder) 
 		if i == len(decoders)-1 {
 			d.Alloc = cfg.Alloc
 		}
-		all = append(all, columnDecoder{d.Column, d.FramedBatches(cfg.Workers)})
+		all = append(all, columnDecoder{d.Column, imagehooks.FramedBatches(d, cfg.Workers)})
 	}
 	return all
 }

@@ -13,8 +13,9 @@ import (
 	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/probe"
 	"github.com/shardfeed/shardfeed/internal/files/disk"
 	"github.com/shardfeed/shardfeed/internal/files/mmap"
+	"github.com/shardfeed/shardfeed/internal/imagehooks"
 	"github.com/shardfeed/shardfeed/internal/platform/portable"
-	"github.com/shardfeed/shardfeed/shards/images"
+	_ "github.com/shardfeed/shardfeed/shards/images" // sets the variables of imagehooks
 	"github.com/shardfeed/shardfeed/trainer/ranks/launch"
 )
 
@@ -45,8 +46,8 @@ func detectMachine(version string) machine {
 		memoryBytes: mmap.Memory(),
 		build:       buildInfo(version),
 		cpus:        launch.CPUs(),
-		hasFastJPEG: images.FastBaseline(),
-		kernels:     images.Kernels(),
+		hasFastJPEG: imagehooks.HasFastJPEG(),
+		kernels:     imagehooks.InstructionSet(),
 		system:      runtime.GOOS,
 		isPortable:  portable.Enabled(),
 		probe:       probe.Library,

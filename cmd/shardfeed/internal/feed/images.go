@@ -14,9 +14,9 @@ import (
 
 	"github.com/shardfeed/shardfeed/internal/encoding/rawimage"
 	"github.com/shardfeed/shardfeed/internal/files/inflight"
+	"github.com/shardfeed/shardfeed/internal/imagehooks"
 	"github.com/shardfeed/shardfeed/internal/platform/cores"
 	"github.com/shardfeed/shardfeed/internal/waiting/pace"
-	"github.com/shardfeed/shardfeed/shards/images"
 	"github.com/shardfeed/shardfeed/shards/images/augment"
 )
 
@@ -63,7 +63,7 @@ type imageServer struct {
 	regions     map[int][]byte             // mapped shared memory regions, keyed by the ID that Python assigned
 	fileBuffers sync.Pool                  // *bytes.Buffer values for reading image files
 	parsedOps   map[string]rawimage.Recipe // cached results of parseTransform
-	replayer    images.Replayer
+	replayer    imagehooks.Replayer
 	ioLimiter   *inflight.Limiter
 }
 
@@ -88,7 +88,12 @@ func ServeImages(socket, parent int) error {
 	if err != nil {
 		return err
 	}
-	s := &imageServer{socket: messages, regions: map[int][]byte{}, ioLimiter: inflight.FromContext(context.Background())}
+	s := &imageServer{
+		socket:    messages,
+		regions:   map[int][]byte{},
+		replayer:  imagehooks.NewReplayer(),
+		ioLimiter: inflight.FromContext(context.Background()),
+	}
 	s.fileBuffers.New = func() any { return new(bytes.Buffer) }
 	serveCalls(context.Background(), c, func(call ImageCall) {
 		if result, err := s.dispatch(call); err != nil {

@@ -14,7 +14,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/shardfeed/shardfeed/shards/images"
+	"github.com/shardfeed/shardfeed/internal/imagehooks"
+	_ "github.com/shardfeed/shardfeed/shards/images" // sets the variables of imagehooks
 	"github.com/shardfeed/shardfeed/trainer/cuda/nccl"
 	"github.com/shardfeed/shardfeed/trainer/nn"
 )
@@ -88,11 +89,11 @@ func Respond(w io.Writer, name string) error {
 		err = nn.SetBLAS("openblas", 1)
 		a.Version = nn.BLAS()
 	case "turbojpeg":
-		a.Version, err = images.Library()
+		a.Version, err = imagehooks.JPEGLibrary()
 	case "deflate":
-		a.Version, err = images.PNGLibrary()
+		a.Version, err = imagehooks.PNGLibrary()
 	case "webp":
-		a.Version, err = images.WebPLibrary()
+		a.Version, err = imagehooks.WebPLibrary()
 	case "cuda":
 		a.Result, err = inspectDriver()
 	case "kernel":

@@ -10,6 +10,7 @@ import (
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/base/fault"
+	"github.com/shardfeed/shardfeed/internal/imagehooks"
 	"github.com/shardfeed/shardfeed/internal/rows/imagekind"
 	"github.com/shardfeed/shardfeed/internal/value"
 	"github.com/shardfeed/shardfeed/shards/images"
@@ -152,7 +153,7 @@ func (e *encoder) writeImage(file []byte, column string, rgb bool) error {
 		}
 		d.Width, d.Height = size.X, size.Y
 	}
-	if isUnchanged && images.LacksLibrary(file) { // use Pillow, as transforms in shardfeed.write do
+	if isUnchanged && imagehooks.LacksLibrary(file) { // use Pillow, as transforms in shardfeed.write do
 		copy(e.beginAttachment("jpeg", len(file)), file)
 		e.writeString(e.describeLocation(column))
 		e.endObject()
