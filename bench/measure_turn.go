@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/measuring"
 	"github.com/shardfeed/shardfeed/internal/waiting/pace"
 	"github.com/shardfeed/shardfeed/loader"
 	"github.com/shardfeed/shardfeed/pipeline"
@@ -248,8 +249,8 @@ func summarizeTrials(trials ...trial) Speed {
 	}
 	s.SamplesPerSecond = float64(s.Stats.Samples) / elapsed.Seconds()
 	s.BytesPerSecond = float64(s.Stats.Bytes) / elapsed.Seconds()
-	s.MedianWait = time.Duration(median(waits))
-	s.P99Wait = time.Duration(quantile(waits, 0.99))
+	s.MedianWait = time.Duration(measuring.Median(waits))
+	s.P99Wait = time.Duration(measuring.Quantile(waits, 0.99))
 	s.Busy = float64(stepTime) / float64(max(1, stepTime+s.Stats.Wait)) // Dividing by elapsed would count timer delays as idle time.
 	s.setCPU(cpu, trials[0].stepTime)
 	return s

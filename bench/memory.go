@@ -1,43 +1,18 @@
 package bench
 
 import (
-	"cmp"
-	"fmt"
-	"os"
 	"runtime"
 	"runtime/debug"
 	"runtime/metrics"
-	"strings"
 	"time"
+
+	"github.com/shardfeed/shardfeed/internal/measuring"
 )
-
-// peakMemory returns the peak resident set size of this process in bytes. On systems other than Linux, it returns the
-// memory that the Go runtime has obtained from the OS.
-func peakMemory() int64 {
-	var m runtime.MemStats
-	runtime.ReadMemStats(&m)
-	return cmp.Or(statusBytes("VmHWM"), int64(m.Sys))
-}
-
-// statusBytes returns the named field of /proc/self/status in bytes, or 0 if it is unavailable.
-func statusBytes(name string) int64 {
-	status, _ := os.ReadFile("/proc/self/status")
-	return parseProcSize(status, name)
-}
-
-// parseProcSize finds the named field, such as "VmHWM: 12 kB", in the contents of a /proc file. It returns the value
-// in bytes, or 0 if the field is missing.
-func parseProcSize(contents []byte, name string) int64 {
-	_, rest, _ := strings.Cut(string(contents), name+":")
-	var kilobytes int64
-	_, _ = fmt.Sscan(rest, &kilobytes)
-	return kilobytes << 10
-}
 
 // anonymousMemory returns the resident memory of this process in bytes, excluding memory-mapped files, which the OS
 // can evict at any time. On systems other than Linux, it returns the memory held by the Go runtime.
 func anonymousMemory() int64 {
-	resident := statusBytes("RssAnon")
+	resident := measuring.StatusBytes("RssAnon")
 	if resident > 0 {
 		return resident
 	}

@@ -12,7 +12,7 @@ var (
 	coreRacePackages = regexp.MustCompile(`^\./(batch|loader|pinned|pipeline/internal|internal/engine/\w+|internal/(base|waiting)|cmd/shardfeed/internal/feed)(/|$)`)
 	// timingSensitivePackages matches the packages whose tests have wall-clock deadlines, which are hard to meet
 	// under the race detector.
-	timingSensitivePackages = regexp.MustCompile(`/(bench|cmd/shardfeed|internal/storage/source(/.*)?|trainer/ranks/.*)$`)
+	timingSensitivePackages = regexp.MustCompile(`/(bench|bench/suite|cmd/shardfeed|internal/storage/source(/.*)?|trainer/ranks/.*)$`)
 )
 
 // engineRaceTests matches the concurrency tests of package engine. Its remaining tests check sampling orders,

@@ -9,7 +9,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/shardfeed/shardfeed/bench"
+	benchsuite "github.com/shardfeed/shardfeed/internal/bench/suite"
 	"github.com/shardfeed/shardfeed/pipeline/convert"
 	"github.com/shardfeed/shardfeed/shards"
 	"github.com/shardfeed/shardfeed/trainer/checkpoint"
@@ -57,7 +57,7 @@ func TestUnsupportedOutputURLIsRejected(t *testing.T) {
 			"Save":       checkpoint.Save(name, checkpoint.Checkpoint{}, 0),
 			"SetMetric":  checkpoint.SetMetric(name, 0, 0, 0),
 			"launch":     launch.Run(t.Context(), launch.Config{Nproc: 1, Args: []string{"true"}, LogDir: name}),
-			"bench":      bench.Config{Dir: name}.Validate(),
+			"bench":      benchsuite.Config{Dir: name}.Validate(),
 		} {
 			if function == "launch" && runtime.GOOS == "windows" { // which has no launcher
 				continue

@@ -11,20 +11,20 @@ import (
 	"strings"
 	"syscall"
 
-	"github.com/shardfeed/shardfeed/bench"
 	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/chart"
 	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/cli"
 	"github.com/shardfeed/shardfeed/internal/base/printable"
+	"github.com/shardfeed/shardfeed/internal/bench/suite"
 )
 
-// maxRuns is the number of times a suspected regression is measured before --against reports it. bench.Worse ignores
+// maxRuns is the number of times a suspected regression is measured before --against reports it. suite.Worse ignores
 // the best of these runs.
 const maxRuns = 6
 
 // checkRegressions compares results with the baseline from --against. It prints each confirmed regression, and
 // returns an error if there are any.
-func (o *options) checkRegressions(ctx context.Context, results []bench.Result) error {
-	worse, compared, err := confirmRegressions(o.baseline, results, func(suspects []bench.Result) ([]bench.Result, error) {
+func (o *options) checkRegressions(ctx context.Context, results []suite.Result) error {
+	worse, compared, err := confirmRegressions(o.baseline, results, func(suspects []suite.Result) ([]suite.Result, error) {
 		return o.rerun(ctx, suspects)
 	})
 	if err != nil {
@@ -49,12 +49,12 @@ func (o *options) checkRegressions(ctx context.Context, results []bench.Result) 
 // compared. It calls measure to rerun suspected regressions until they disappear or have been measured maxRuns times.
 // Any extra results from measure are ignored.
 func confirmRegressions(
-	baseline, results []bench.Result,
-	measure func(suspects []bench.Result) ([]bench.Result, error),
-) (worse []bench.Change, compared int, err error) {
-	worse, compared = bench.Worse(baseline, results)
+	baseline, results []suite.Result,
+	measure func(suspects []suite.Result) ([]suite.Result, error),
+) (worse []suite.Change, compared int, err error) {
+	worse, compared = suite.Worse(baseline, results)
 	for run := 1; run < maxRuns && len(worse) > 0; run++ {
-		var suspects []bench.Result
+		var suspects []suite.Result
 		for _, c := range worse {
 			suspects = append(suspects, c.After)
 		}
@@ -70,7 +70,7 @@ func confirmRegressions(
 			}
 			results = append(slices.Clip(results), remeasured[i])
 		}
-		all, _ := bench.Worse(baseline, results)
+		all, _ := suite.Worse(baseline, results)
 		worse = nil
 		for _, c := range all {
 			if slices.ContainsFunc(suspects, sameBenchmark(c.After)) {
@@ -82,15 +82,15 @@ func confirmRegressions(
 }
 
 // sameBenchmark returns a predicate that reports whether a result comes from the same benchmark as r.
-func sameBenchmark(r bench.Result) func(bench.Result) bool {
-	return func(other bench.Result) bool {
+func sameBenchmark(r suite.Result) func(suite.Result) bool {
+	return func(other suite.Result) bool {
 		return r.Measure == other.Measure && r.Workload == other.Workload && r.Unit == other.Unit && r.Against == other.Against
 	}
 }
 
 // rerun measures the suspected regressions again, running each benchmark and workload in a new process. Performance
 // varies between processes, for example because they are assigned different memory pages.
-func (o *options) rerun(ctx context.Context, suspects []bench.Result) (results []bench.Result, err error) {
+func (o *options) rerun(ctx context.Context, suspects []suite.Result) (results []suite.Result, err error) {
 	self, err := os.Executable()
 	if err != nil {
 		return nil, err
@@ -123,9 +123,9 @@ func (o *options) rerun(ctx context.Context, suspects []bench.Result) (results [
 
 // rerunSelector returns the value to pass to the --again flag to rerun the benchmark that produced r. The value is
 // the benchmark name, followed by a space and the workload name if the benchmark accepts one.
-func (o *options) rerunSelector(r bench.Result) string {
+func (o *options) rerunSelector(r suite.Result) string {
 	name, _, _ := strings.Cut(r.Workload, ", ")
-	narrow := bench.Config{Measures: []string{r.Measure}, Workloads: []string{name}, Peers: o.Peers}
+	narrow := suite.Config{Measures: []string{r.Measure}, Workloads: []string{name}, Peers: o.Peers}
 	if narrow.Validate() != nil {
 		return r.Measure
 	}
@@ -148,7 +148,7 @@ func (o *options) configureRerun() {
 }
 
 // describeRegression returns the line that reports a result that has become worse.
-func describeRegression(before, after bench.Result) string {
+func describeRegression(before, after suite.Result) string {
 	line := fmt.Sprintf("worse: %s %s: %s %s, was %s",
 		after.Measure, after.Workload,
 		chart.FormatNumber(after.Value), after.Unit, chart.FormatNumber(before.Value))

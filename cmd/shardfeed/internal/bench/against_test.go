@@ -9,15 +9,15 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/shardfeed/shardfeed/bench"
+	"github.com/shardfeed/shardfeed/internal/bench/suite"
 )
 
 // simulateRun returns 100 benchmark results with 7% noise, of which about 5% are outliers. The result named slow is a
 // real regression, with half the throughput. Result 0 uses shardfeed itself as its baseline.
-func simulateRun(random *rand.Rand, slow string) (results []bench.Result) {
+func simulateRun(random *rand.Rand, slow string) (results []suite.Result) {
 	vary := func() float64 { return 100 * math.Exp(0.07*random.NormFloat64()) }
 	for i := range 100 {
-		r := bench.Result{Measure: strconv.Itoa(i), Unit: "samples/s", Against: "memcpy", Value: vary(), AgainstValue: vary(), Spread: 0.03}
+		r := suite.Result{Measure: strconv.Itoa(i), Unit: "samples/s", Against: "memcpy", Value: vary(), AgainstValue: vary(), Spread: 0.03}
 		if random.IntN(20) == 0 && r.Measure != slow {
 			r.Value /= 3
 		}
@@ -42,7 +42,7 @@ func TestConfirmRegressionsToleratesNoise(t *testing.T) {
 		random := rand.New(rand.NewPCG(1, 2))
 		right := 0
 		for range trials {
-			worse, _, err := confirmRegressions(simulateRun(random, ""), simulateRun(random, c.slow), func([]bench.Result) ([]bench.Result, error) {
+			worse, _, err := confirmRegressions(simulateRun(random, ""), simulateRun(random, c.slow), func([]suite.Result) ([]suite.Result, error) {
 				return simulateRun(random, c.slow), nil
 			})
 			if err != nil {
@@ -64,14 +64,14 @@ func TestConfirmRegressionsToleratesNoise(t *testing.T) {
 }
 
 func TestOnlySuspectedRegressionsAreRerun(t *testing.T) {
-	run := func(values ...float64) (results []bench.Result) {
+	run := func(values ...float64) (results []suite.Result) {
 		for i, value := range values {
-			results = append(results, bench.Result{Measure: strconv.Itoa(i), Unit: "samples/s", Value: value})
+			results = append(results, suite.Result{Measure: strconv.Itoa(i), Unit: "samples/s", Value: value})
 		}
 		return results
 	}
 	var asked []int
-	worse, compared, err := confirmRegressions(run(100, 100, 100), run(100, 50, 50), func(suspects []bench.Result) ([]bench.Result, error) {
+	worse, compared, err := confirmRegressions(run(100, 100, 100), run(100, 50, 50), func(suspects []suite.Result) ([]suite.Result, error) {
 		asked = append(asked, len(suspects))
 		return run(10, 100, 50), nil
 	})
@@ -79,7 +79,7 @@ func TestOnlySuspectedRegressionsAreRerun(t *testing.T) {
 		t.Errorf("got regressions %v of %d, rerun sizes %v and error %v; want result 2 of 3, and [2 2 1 1 1]", worse, compared, asked, err)
 	}
 	for _, failure := range []error{nil, errors.New("killed")} {
-		_, _, err = confirmRegressions(run(100), run(50), func([]bench.Result) ([]bench.Result, error) { return nil, failure })
+		_, _, err = confirmRegressions(run(100), run(50), func([]suite.Result) ([]suite.Result, error) { return nil, failure })
 		if err == nil {
 			t.Errorf("no error, although a run with the error %v gave no result", failure)
 		}
@@ -87,7 +87,7 @@ func TestOnlySuspectedRegressionsAreRerun(t *testing.T) {
 }
 
 func TestRerunSelector(t *testing.T) {
-	for want, r := range map[string]bench.Result{
+	for want, r := range map[string]suite.Result{
 		"load/loader image": {Measure: "load/loader", Workload: "image"},
 		"ddp mnist":         {Measure: "ddp", Workload: "mnist, 2 ranks"},
 		"loop":              {Measure: "loop", Workload: "1 worker"},
@@ -101,7 +101,7 @@ func TestRerunSelector(t *testing.T) {
 
 func TestRegressionOmitsHugeRatio(t *testing.T) {
 	for ratio, wantsRatio := range map[float64]bool{20: true, 2000: false} {
-		r := bench.Result{Measure: "reshuffle/first", Unit: "µs", Value: 1, Against: "torch 2.0", AgainstValue: ratio, Ratio: ratio}
+		r := suite.Result{Measure: "reshuffle/first", Unit: "µs", Value: 1, Against: "torch 2.0", AgainstValue: ratio, Ratio: ratio}
 		if line := describeRegression(r, r); strings.Contains(line, "ratio") != wantsRatio {
 			t.Errorf("a ratio of %v gives %q", ratio, line)
 		}

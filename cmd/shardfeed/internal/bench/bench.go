@@ -16,13 +16,13 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/shardfeed/shardfeed/bench"
 	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/cli"
+	"github.com/shardfeed/shardfeed/internal/bench/suite"
 )
 
 // options holds the flags of the bench command.
 type options struct {
-	bench.Config
+	suite.Config
 	json         bool
 	baselineFile string // path of the baseline results file
 	plotDir      string // output directory for charts
@@ -35,7 +35,7 @@ type options struct {
 	recipes      recipeOptions
 	data         dataOptions
 
-	baseline []bench.Result // results loaded from the --against file
+	baseline []suite.Result // results loaded from the --against file
 }
 
 // Command returns the bench command.
@@ -140,7 +140,7 @@ func (o *options) run(cmd *cobra.Command) error {
 	case f.Changed("recipes"):
 		return o.runRecipes(cmd.Context(), f)
 	case o.isRank:
-		return bench.Rank(cmd.Context())
+		return suite.Rank(cmd.Context())
 	case o.list:
 		return printList(os.Stdout)
 	case o.clean:
@@ -184,7 +184,7 @@ func (o *options) prepare() (err error) {
 }
 
 // readResults reads benchmark results from a file containing the output of "bench --json".
-func (o *options) readResults(name string) ([]bench.Result, error) {
+func (o *options) readResults(name string) ([]suite.Result, error) {
 	f, err := os.Open(name)
 	if err != nil {
 		return nil, err
@@ -198,11 +198,11 @@ func (o *options) readResults(name string) ([]bench.Result, error) {
 }
 
 // parseResults parses the output of "bench --json".
-func (o *options) parseResults(from io.Reader) (results []bench.Result, err error) {
+func (o *options) parseResults(from io.Reader) (results []suite.Result, err error) {
 	if o.data.path != "" {
 		return parseDataResults(from)
 	}
-	for r, err := range bench.Read(from) {
+	for r, err := range suite.Read(from) {
 		if err != nil {
 			return nil, err
 		}

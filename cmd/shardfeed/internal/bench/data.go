@@ -16,6 +16,7 @@ import (
 	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/input"
 	"github.com/shardfeed/shardfeed/internal/base/fault"
 	"github.com/shardfeed/shardfeed/internal/base/mirror"
+	"github.com/shardfeed/shardfeed/internal/bench/suite"
 	"github.com/shardfeed/shardfeed/internal/engine/ordername"
 	"github.com/shardfeed/shardfeed/internal/remote/redact"
 	"github.com/shardfeed/shardfeed/pipeline"
@@ -154,5 +155,5 @@ func (o *options) runData(cmd *cobra.Command) error {
 		return fmt.Errorf("--against file %s has no results for %s; "+
 			"use the same --data, --batch-size and --step-time as in the earlier run", o.baselineFile, speed.Workload)
 	}
-	return o.checkRegressions(cmd.Context(), []bench.Result{speed})
+	return o.checkRegressions(cmd.Context(), []suite.Result{speed})
 }

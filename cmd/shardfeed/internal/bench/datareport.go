@@ -16,6 +16,7 @@ import (
 	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/chart"
 	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/cli"
 	"github.com/shardfeed/shardfeed/internal/base/printable"
+	"github.com/shardfeed/shardfeed/internal/bench/suite"
 	"github.com/shardfeed/shardfeed/internal/files/disk"
 )
 
@@ -90,20 +91,20 @@ func newDataSpeed(cmd *cobra.Command, s bench.Speed) dataSpeed {
 // steadyThroughput returns the steady-state throughput with the user's worker and prefetch settings, for comparison
 // with a baseline. The other measurements are too noisy to compare: the first epoch depends on the cache contents,
 // and the fastest setting varies from run to run.
-func (r dataResult) steadyThroughput() (bench.Result, error) {
+func (r dataResult) steadyThroughput() (suite.Result, error) {
 	if len(r.Settings) == 0 {
-		return bench.Result{}, errors.New("the benchmark ran out of time before it could measure steady-state throughput; increase --time")
+		return suite.Result{}, errors.New("the benchmark ran out of time before it could measure steady-state throughput; increase --time")
 	}
 	name := fmt.Sprintf("%s in batches of %d", r.Data, r.BatchSize)
 	if r.StepTime > 0 {
 		name += " with steps of " + formatSeconds(r.StepTime)
 	}
-	return bench.Result{Measure: "data", Workload: name, Value: r.Settings[0].SamplesPerSecond, Unit: "samples/s"}, nil
+	return suite.Result{Measure: "data", Workload: name, Value: r.Settings[0].SamplesPerSecond, Unit: "samples/s"}, nil
 }
 
 // parseDataResults parses the output of "bench --data --json" and returns the throughput of each run. Like
-// bench.Read, it skips empty lines and lines that begin with #.
-func parseDataResults(from io.Reader) (speeds []bench.Result, err error) {
+// suite.Read, it skips empty lines and lines that begin with #.
+func parseDataResults(from io.Reader) (speeds []suite.Result, err error) {
 	text, err := io.ReadAll(from)
 	if err != nil {
 		return nil, err

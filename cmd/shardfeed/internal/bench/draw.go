@@ -10,30 +10,30 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/shardfeed/shardfeed/bench"
 	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/chart"
+	"github.com/shardfeed/shardfeed/internal/bench/suite"
 	"github.com/shardfeed/shardfeed/internal/files/atomicdir"
 )
 
 // drawResults plots each category of benchmark results and saves the charts in dir, as both SVG and PNG (for example,
 // loading.svg and loading.png).
-func drawResults(dir string, results []bench.Result) (err error) {
+func drawResults(dir string, results []suite.Result) (err error) {
 	for _, p := range []struct {
 		name    string
 		columns int
 		width   float64 // width of one panel
-		panels  func([]bench.Result) []chart.Panel
-		of      func(bench.Result) bool
+		panels  func([]suite.Result) []chart.Panel
+		of      func(suite.Result) bool
 	}{
-		{"loading", 3, 400, barPanels, func(r bench.Result) bool { return strings.HasPrefix(r.Measure, "load/") && !isPeerComparison(r) }},
-		{"loaders", 3, 400, loaderPanels, func(r bench.Result) bool { return r.Measure == "load/loader" && isPeerComparison(r) }},
-		{"training", 2, 440, barPanels, func(r bench.Result) bool { return strings.HasPrefix(r.Measure, "ddp") || r.Measure == "resnet18" }},
-		{"allreduce", 1, 640, linePanels, func(r bench.Result) bool { return r.Measure == "allreduce" }},
-		{"scale", 4, 360, linePanels, func(r bench.Result) bool {
+		{"loading", 3, 400, barPanels, func(r suite.Result) bool { return strings.HasPrefix(r.Measure, "load/") && !isPeerComparison(r) }},
+		{"loaders", 3, 400, loaderPanels, func(r suite.Result) bool { return r.Measure == "load/loader" && isPeerComparison(r) }},
+		{"training", 2, 440, barPanels, func(r suite.Result) bool { return strings.HasPrefix(r.Measure, "ddp") || r.Measure == "resnet18" }},
+		{"allreduce", 1, 640, linePanels, func(r suite.Result) bool { return r.Measure == "allreduce" }},
+		{"scale", 4, 360, linePanels, func(r suite.Result) bool {
 			return strings.HasPrefix(r.Measure, "scale/") && r.Measure != "scale/cold" && !strings.HasPrefix(r.Unit, "growth")
 		}},
 	} {
-		selected := slices.DeleteFunc(slices.Clone(results), func(r bench.Result) bool { return !p.of(r) })
+		selected := slices.DeleteFunc(slices.Clone(results), func(r suite.Result) bool { return !p.of(r) })
 		if len(selected) == 0 {
 			continue
 		}
@@ -58,7 +58,7 @@ func drawPanels(name string, panels []chart.Panel, columns int, width float64, h
 
 // isPeerComparison reports whether r compares shardfeed with another library. Among the plotted results, only these
 // comparisons have a comma in r.Against, as in "torch 2.15.0, 0 workers".
-func isPeerComparison(r bench.Result) bool { return strings.Contains(r.Against, ", ") }
+func isPeerComparison(r suite.Result) bool { return strings.Contains(r.Against, ", ") }
 
 var (
 	shardfeedColor = chart.Color(0)
@@ -68,9 +68,9 @@ var (
 
 // barPanels returns one bar chart per workload. Each chart has a bar for every benchmark, and for every reference
 // (such as memcpy) or library that shardfeed was compared with.
-func barPanels(results []bench.Result) (panels []chart.Panel) {
-	stages := groupBy(results, func(r bench.Result) string { return r.Measure })
-	for _, group := range groupBy(results, func(r bench.Result) string { return r.Workload }) {
+func barPanels(results []suite.Result) (panels []chart.Panel) {
+	stages := groupBy(results, func(r suite.Result) string { return r.Measure })
+	for _, group := range groupBy(results, func(r suite.Result) string { return r.Workload }) {
 		p := chart.Panel{Title: group[0].Workload}
 		var others []chart.Bar
 		for _, r := range group {
@@ -104,8 +104,8 @@ func addBar(bars []chart.Bar, b chart.Bar) []chart.Bar {
 
 // loaderPanels returns one bar chart per workload, showing the speed of other loaders relative to shardfeed. Each
 // loader was measured in alternation with shardfeed, so the ratios are more meaningful than the absolute speeds.
-func loaderPanels(results []bench.Result) (panels []chart.Panel) {
-	for _, group := range groupBy(results, func(r bench.Result) string { return r.Workload }) {
+func loaderPanels(results []suite.Result) (panels []chart.Panel) {
+	for _, group := range groupBy(results, func(r suite.Result) string { return r.Workload }) {
 		p := chart.Panel{Title: group[0].Workload, X: chart.Axis{Label: "loaded samples/s, relative to shardfeed"}}
 		p.Bars = []chart.Bar{{Name: "shardfeed", Value: 1, Color: shardfeedColor}}
 		for _, r := range group {
@@ -125,8 +125,8 @@ func loaderPanels(results []bench.Result) (panels []chart.Panel) {
 
 // linePanels returns one line chart for each operation that was benchmarked at several input sizes. Each variant of
 // the operation is drawn as a separate line.
-func linePanels(results []bench.Result) (panels []chart.Panel) {
-	for _, group := range groupBy(results, func(r bench.Result) string { return parseSizedWorkload(r).title }) {
+func linePanels(results []suite.Result) (panels []chart.Panel) {
+	for _, group := range groupBy(results, func(r suite.Result) string { return parseSizedWorkload(r).title }) {
 		p := chart.Panel{Title: parseSizedWorkload(group[0]).title, X: chart.Axis{Log: true}, Y: chart.Axis{Log: true}}
 		add := func(name string, size chart.Tick, y float64) {
 			i := slices.IndexFunc(p.Lines, func(l chart.Line) bool { return l.Name == name })
@@ -166,7 +166,7 @@ type sizedWorkload struct {
 	chart.Tick
 }
 
-func parseSizedWorkload(r bench.Result) (s sizedWorkload) {
+func parseSizedWorkload(r suite.Result) (s sizedWorkload) {
 	words := strings.Split(r.Workload, ", ")
 	last := words[len(words)-1]
 	number, unit, _ := strings.Cut(last, " ")
@@ -188,12 +188,12 @@ func parseSizedWorkload(r bench.Result) (s sizedWorkload) {
 }
 
 // groupBy groups results by key, preserving their order.
-func groupBy(results []bench.Result, key func(bench.Result) string) (groups [][]bench.Result) {
+func groupBy(results []suite.Result, key func(suite.Result) string) (groups [][]suite.Result) {
 	for _, r := range results {
-		if i := slices.IndexFunc(groups, func(group []bench.Result) bool { return key(group[0]) == key(r) }); i >= 0 {
+		if i := slices.IndexFunc(groups, func(group []suite.Result) bool { return key(group[0]) == key(r) }); i >= 0 {
 			groups[i] = append(groups[i], r)
 		} else {
-			groups = append(groups, []bench.Result{r})
+			groups = append(groups, []suite.Result{r})
 		}
 	}
 	return groups

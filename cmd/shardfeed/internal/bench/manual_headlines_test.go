@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/shardfeed/shardfeed/bench"
+	"github.com/shardfeed/shardfeed/internal/bench/suite"
 )
 
 // imageRecipes returns the names of the image-loading benchmarks, which are prefixed with "shape-".
@@ -53,7 +53,7 @@ func (m *publishedResults) medianSpeedupTable(t *testing.T) string {
 
 // headlineTable returns the README's comparison with PyTorch: a table, and a sentence about the Python DataLoader's
 // median speedups.
-func (m *publishedResults) headlineTable(t *testing.T, overview []bench.Result) string {
+func (m *publishedResults) headlineTable(t *testing.T, overview []suite.Result) string {
 	table := tableHeader("API", "Benchmark", "shardfeed", "PyTorch", "Speedup")
 	for _, row := range []overviewRow{
 		{title: "Decoding and resizing JPEG images, against PyTorch's fastest CPU decoder", measure: "load/loader", workload: "jpeg"},

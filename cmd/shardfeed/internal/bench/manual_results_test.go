@@ -10,7 +10,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/shardfeed/shardfeed/bench"
+	"github.com/shardfeed/shardfeed/internal/bench/suite"
 )
 
 // publishedResults holds the benchmark results in docs/reference/results.json. The file has the format that --results
@@ -81,7 +81,7 @@ func (f metricResult) values(system string) []float64 {
 }
 
 // addRound records the result of one run of a Go benchmark.
-func (m *publishedResults) addRound(r bench.Result) {
+func (m *publishedResults) addRound(r suite.Result) {
 	peer, _, _ := strings.Cut(r.Against, " ") // A version and a setting may follow.
 	name := r.Measure + ", " + r.Workload + ", " + peer
 	if m.metric(name, "").Systems == nil {
@@ -103,7 +103,7 @@ func gatherResults(t *testing.T, dir string) []byte {
 	for _, recipe := range m.Recipes {
 		recipe.requireCommit(t)
 	}
-	for r, err := range bench.Read(strings.NewReader(readText(t, dir, "go.jsonl"))) {
+	for r, err := range suite.Read(strings.NewReader(readText(t, dir, "go.jsonl"))) {
 		requireNoError(t, err)
 		m.addRound(r)
 	}
@@ -113,7 +113,7 @@ func gatherResults(t *testing.T, dir string) []byte {
 		requireNoError(t, err)
 		ratio, err := strconv.ParseFloat(match[3], 64)
 		requireNoError(t, err)
-		m.addRound(bench.Result{
+		m.addRound(suite.Result{
 			Measure: "structs", Workload: match[1], Value: speed, Unit: "rows/s",
 			Against: "parquet-go", AgainstValue: speed / ratio, Ratio: ratio,
 		})
@@ -143,7 +143,7 @@ func mergeResults(t *testing.T, storedJSON, measuredJSON string) []byte {
 
 // readPublishedOverview returns the results in overview.jsonl, which must cover every row and note of the overview,
 // and the origin that the file's opening comment names.
-func readPublishedOverview(t *testing.T) (results []bench.Result, from origin) {
+func readPublishedOverview(t *testing.T) (results []suite.Result, from origin) {
 	text := readText(t, referenceDir, "overview.jsonl")
 	comment := regexp.MustCompile(`^# Commit (\w+), on a virtual machine with (.+), for (.+)\.\n`).FindStringSubmatch(text)
 	if comment == nil {

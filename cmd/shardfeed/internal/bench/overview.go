@@ -7,7 +7,7 @@ import (
 
 	"github.com/spf13/pflag"
 
-	"github.com/shardfeed/shardfeed/bench"
+	"github.com/shardfeed/shardfeed/internal/bench/suite"
 )
 
 // The overview is the table of "bench --overview". It follows a batch through the five stages, and compares each stage
@@ -35,8 +35,8 @@ func (o *options) applyOverviewFlag(f *pflag.FlagSet) error {
 }
 
 // overviewConfigs returns the benchmark runs that produce the overview's results. They inherit the settings of base.
-func overviewConfigs(base bench.Config) []bench.Config {
-	configFor := func(workloads []string, measures ...string) bench.Config {
+func overviewConfigs(base suite.Config) []suite.Config {
+	configFor := func(workloads []string, measures ...string) suite.Config {
 		c := base
 		c.Workloads, c.Measures = workloads, measures
 		return c
@@ -48,13 +48,13 @@ func overviewConfigs(base bench.Config) []bench.Config {
 	pinned := configFor([]string{"image", "tokens"}, "wait")
 	pinned.Peers = nil // no peer runs on the simulated device
 	trainer := configFor(nil, "allreduce", "ddp")
-	return []bench.Config{sampler, batch, loader, pinned, trainer}
+	return []suite.Config{sampler, batch, loader, pinned, trainer}
 }
 
 // An overviewRow describes one row of the overview's table, which is also one panel of its chart.
 type overviewRow struct {
 	stage, title      string
-	measure, workload string // as in bench.Result
+	measure, workload string // as in suite.Result
 	peer              string // the peer to compare with, or "" for the fastest
 }
 

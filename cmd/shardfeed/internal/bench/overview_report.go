@@ -9,17 +9,17 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/shardfeed/shardfeed/bench"
 	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/chart"
+	"github.com/shardfeed/shardfeed/internal/bench/suite"
 )
 
 // find returns the result that the row shows. If several results match, it returns the one that is least favorable to
 // shardfeed, which is the comparison with the fastest peer.
-func (row overviewRow) find(results []bench.Result) (result bench.Result, found bool) {
+func (row overviewRow) find(results []suite.Result) (result suite.Result, found bool) {
 	if row.workload == bestRankCount {
 		return compareBestRankCounts(results)
 	}
-	var matches []bench.Result
+	var matches []suite.Result
 	for _, r := range results {
 		isSameBenchmark := r.Measure == row.measure && r.Workload == row.workload
 		hasWantedBaseline := r.Against != "" && strings.HasPrefix(r.Against, row.peer)
@@ -28,20 +28,20 @@ func (row overviewRow) find(results []bench.Result) (result bench.Result, found 
 		}
 	}
 	if matches == nil {
-		return bench.Result{}, false
+		return suite.Result{}, false
 	}
-	return slices.MinFunc(matches, func(a, b bench.Result) int { return cmp.Compare(a.Ratio, b.Ratio) }), true
+	return slices.MinFunc(matches, func(a, b suite.Result) int { return cmp.Compare(a.Ratio, b.Ratio) }), true
 }
 
 // compareBestRankCounts compares shardfeed's best DDP result with PyTorch's best. One rank uses the same cores as two,
 // so a user would choose whichever is faster.
-func compareBestRankCounts(results []bench.Result) (best bench.Result, found bool) {
+func compareBestRankCounts(results []suite.Result) (best suite.Result, found bool) {
 	one, foundOne := overviewRow{measure: "ddp", workload: "mnist, 1 rank"}.find(results)
 	two, foundTwo := overviewRow{measure: "ddp", workload: "mnist, 2 ranks"}.find(results)
 	if !foundOne || !foundTwo {
-		return bench.Result{}, false
+		return suite.Result{}, false
 	}
-	best = bench.Result{
+	best = suite.Result{
 		Measure: "ddp", Workload: bestRankCount, Unit: one.Unit, Value: max(one.Value, two.Value),
 		Against: "PyTorch, 1 rank", AgainstValue: one.AgainstValue,
 	}
@@ -53,10 +53,10 @@ func compareBestRankCounts(results []bench.Result) (best bench.Result, found boo
 }
 
 // isThroughput reports whether a higher value of r is better. The other results in the overview's table are times.
-func isThroughput(r bench.Result) bool { return strings.HasSuffix(r.Unit, "/s") }
+func isThroughput(r suite.Result) bool { return strings.HasSuffix(r.Unit, "/s") }
 
 // speedup returns the ratio of the two values of r, for a comparison whose results come from different rounds.
-func speedup(r bench.Result) float64 {
+func speedup(r suite.Result) float64 {
 	if isThroughput(r) {
 		return r.Value / r.AgainstValue
 	}
@@ -66,13 +66,13 @@ func speedup(r bench.Result) float64 {
 // An overviewEntry is a row of the overview with its result.
 type overviewEntry struct {
 	overviewRow
-	result bench.Result
+	result suite.Result
 	found  bool
 }
 
 // overviewEntries returns the rows that the table and the chart show. If a row's fastest peer already has its own row,
 // the comparison appears only once.
-func overviewEntries(results []bench.Result) (entries []overviewEntry) {
+func overviewEntries(results []suite.Result) (entries []overviewEntry) {
 	for _, row := range overviewRows {
 		r, found := row.find(results)
 		entries = append(entries, overviewEntry{row, r, found})
@@ -83,7 +83,7 @@ func overviewEntries(results []bench.Result) (entries []overviewEntry) {
 }
 
 // sentence returns the note's text for the given results.
-func (note overviewNote) sentence(results []bench.Result) string {
+func (note overviewNote) sentence(results []suite.Result) string {
 	var ours, theirs []any
 	for _, workload := range note.workloads {
 		r, found := overviewRow{measure: note.measure, workload: workload}.find(results)
@@ -96,7 +96,7 @@ func (note overviewNote) sentence(results []bench.Result) string {
 }
 
 // printOverview prints the overview in Markdown: a table, and a list of the results that have no ratio.
-func printOverview(w io.Writer, results []bench.Result) error {
+func printOverview(w io.Writer, results []suite.Result) error {
 	text := tableHeader("Stage", "Benchmark", "shardfeed", "Compared with", "Its result", "Speedup")
 	for _, entry := range overviewEntries(results) {
 		if !entry.found {
@@ -123,7 +123,7 @@ func printOverview(w io.Writer, results []bench.Result) error {
 }
 
 // drawOverview saves the chart of the overview's table in dir, as overview.svg and overview.png.
-func drawOverview(dir string, results []bench.Result) error {
+func drawOverview(dir string, results []suite.Result) error {
 	var panels []chart.Panel
 	for _, entry := range overviewEntries(results) {
 		if !entry.found {
@@ -151,7 +151,7 @@ func drawOverview(dir string, results []bench.Result) error {
 		"Measured on CPUs, without a GPU. Each panel has its own scale. shardfeed's all-reduce uses shared memory, and gloo uses TCP.")
 }
 
-// peerNames maps the names of bench.Systems to the names that their projects use.
+// peerNames maps the names of suite.Systems to the names that their projects use.
 var peerNames = map[string]string{
 	"np.take":       "NumPy, 1 thread",
 	"torch":         "PyTorch",
@@ -167,7 +167,7 @@ var peerNames = map[string]string{
 }
 
 // baselineName returns the display name of what r was compared with, without a peer's version and setting.
-func baselineName(r bench.Result) string {
+func baselineName(r suite.Result) string {
 	nameAndVersion, _, _ := strings.Cut(r.Against, ", ")
 	words := strings.Split(nameAndVersion, " ")
 	return cmp.Or(peerNames[strings.Join(words[:len(words)-1], " ")], r.Against)

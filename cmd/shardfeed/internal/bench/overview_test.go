@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/shardfeed/shardfeed/bench"
+	"github.com/shardfeed/shardfeed/internal/bench/suite"
 )
 
 // allOverviewRows returns the table's rows, and a row for each result that a note quotes.
@@ -21,9 +21,9 @@ func allOverviewRows() []overviewRow {
 }
 
 func TestOverviewRunsTheBenchmarkOfEveryRow(t *testing.T) {
-	configs := overviewConfigs(bench.Config{Peers: new(bench.Peers)})
+	configs := overviewConfigs(suite.Config{Peers: new(suite.Peers)})
 	for _, row := range allOverviewRows() {
-		i := slices.IndexFunc(configs, func(c bench.Config) bool { return slices.Contains(c.Measures, row.measure) })
+		i := slices.IndexFunc(configs, func(c suite.Config) bool { return slices.Contains(c.Measures, row.measure) })
 		if i < 0 {
 			t.Fatalf("no benchmark measures %+v", row)
 		}
@@ -43,14 +43,14 @@ func TestOverviewRunsTheBenchmarkOfEveryRow(t *testing.T) {
 }
 
 func TestOverviewShowsFastestPeerAndMissingRows(t *testing.T) {
-	tokens := func(peer string, speed float64) bench.Result {
-		return bench.Result{
+	tokens := func(peer string, speed float64) suite.Result {
+		return suite.Result{
 			Measure: "load/loader", Workload: "tokens", Unit: "samples/s",
 			Value: 100, Against: peer, AgainstValue: speed, Ratio: 100 / speed, Spread: 0.05,
 		}
 	}
 	var table strings.Builder
-	requireNoError(t, printOverview(&table, []bench.Result{
+	requireNoError(t, printOverview(&table, []suite.Result{
 		tokens("torch 2.0, 0 workers", 50), tokens("grain batched 1.0, 2 threads", 200), tokens("spdl 1.0, 1 thread", 25),
 		{Measure: "reshuffle/first", Workload: "1000000 samples", Unit: "µs", Value: 50, Against: "torch 2.0, rank 0", AgainstValue: 2.5e4},
 		{Measure: "reshuffle/first", Workload: "100000000 samples", Unit: "µs", Value: 51, Against: "torch 2.0, rank 0", AgainstValue: 2.5e6},
@@ -75,7 +75,7 @@ func TestOverviewComparesBestRankCounts(t *testing.T) {
 		"| 100 samples/s | PyTorch, 2 ranks | 200 samples/s | 0.50× |": {100, 80, 90, 200},
 	} {
 		var table strings.Builder
-		requireNoError(t, printOverview(&table, []bench.Result{
+		requireNoError(t, printOverview(&table, []suite.Result{
 			{Measure: "ddp", Workload: "mnist, 1 rank", Unit: "samples/s", Value: speeds[0], Against: "torch 2.0, 2 threads", AgainstValue: speeds[1]},
 			{Measure: "ddp", Workload: "mnist, 2 ranks", Unit: "samples/s", Value: speeds[2], Against: "torch 2.0, 1 thread", AgainstValue: speeds[3]},
 		}))
@@ -88,7 +88,7 @@ func TestOverviewComparesBestRankCounts(t *testing.T) {
 func TestOverviewShowsPyTorchOnceIfItIsFastest(t *testing.T) {
 	for spdlRatio, wantRows := range map[float64]int{2: 2, 4: 1} {
 		var table strings.Builder
-		requireNoError(t, printOverview(&table, []bench.Result{
+		requireNoError(t, printOverview(&table, []suite.Result{
 			{Measure: "load/loader", Workload: "jpeg", Against: "torch 2.0, 2 workers", Ratio: 3},
 			{Measure: "load/loader", Workload: "jpeg", Against: "spdl 1.0, 2 threads", Ratio: spdlRatio},
 		}))
@@ -100,13 +100,13 @@ func TestOverviewShowsPyTorchOnceIfItIsFastest(t *testing.T) {
 
 func TestResultsOmitMisleadingRatios(t *testing.T) {
 	const peer = "torch 2.0, rank 0"
-	for want, r := range map[string]bench.Result{
+	for want, r := range map[string]suite.Result{
 		"1000 × " + peer:            {Measure: "reshuffle/first", Unit: "µs", Value: 1, Against: peer, AgainstValue: 1000, Ratio: 1000},
 		"against 2 ms for " + peer:  {Measure: "reshuffle/first", Unit: "µs", Value: 1, Against: peer, AgainstValue: 2000, Ratio: 2000},
 		"against 6 kB of resident ": {Measure: "reshuffle/memory", Unit: "B", Value: 600, Against: peer, AgainstValue: 6000, Ratio: 10},
 	} {
 		var out strings.Builder
-		requireNoError(t, printResults(&out, []bench.Result{r}))
+		requireNoError(t, printResults(&out, []suite.Result{r}))
 		if !strings.Contains(out.String(), want) || strings.Contains(out.String(), "×") != strings.Contains(want, "×") {
 			t.Errorf("got %q, want %q and no other ratio", &out, want)
 		}
@@ -114,10 +114,10 @@ func TestResultsOmitMisleadingRatios(t *testing.T) {
 }
 
 func TestMeasureKeepsResultsOfAllConfigs(t *testing.T) {
-	first := bench.Config{Measures: []string{"reshuffle/first"}, Time: time.Millisecond, Dir: t.TempDir()}
+	first := suite.Config{Measures: []string{"reshuffle/first"}, Time: time.Millisecond, Dir: t.TempDir()}
 	second := first
 	second.Measures = []string{"reshuffle/memory"}
-	results, err := new(options).measure(t.Context(), []bench.Config{first, second})
+	results, err := new(options).measure(t.Context(), []suite.Config{first, second})
 	requireNoError(t, err)
 	var got []string
 	for _, r := range results {

@@ -5,21 +5,21 @@ import (
 
 	"github.com/spf13/pflag"
 
-	"github.com/shardfeed/shardfeed/bench"
 	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/cli"
+	"github.com/shardfeed/shardfeed/internal/bench/suite"
 )
 
 // addPeersFlag defines the --peers flag, which takes an optional list of libraries to compare with.
-func addPeersFlag(f *pflag.FlagSet, c *bench.Config) {
+func addPeersFlag(f *pflag.FlagSet, c *suite.Config) {
 	f.Var(peersValue{c}, "peers", "compare with other libraries instead of the built-in references; "+
 		"install them with bench/peers/setup, and select some with --peers=torch,grain")
 	f.Lookup("peers").NoOptDefVal = "all"
 }
 
-type peersValue struct{ *bench.Config }
+type peersValue struct{ *suite.Config }
 
 func (v peersValue) Set(names string) error {
-	v.Peers = &bench.Peers{LeftOut: func(what string, why error) { cli.Logf("skipping %s: %v", what, why) }}
+	v.Peers = &suite.Peers{LeftOut: func(what string, why error) { cli.Logf("skipping %s: %v", what, why) }}
 	if names != "all" {
 		v.Peers.Names = strings.Split(names, ",")
 	}

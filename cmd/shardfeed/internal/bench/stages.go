@@ -9,9 +9,9 @@ import (
 	"strings"
 	"text/tabwriter"
 
-	"github.com/shardfeed/shardfeed/bench"
 	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/chart"
 	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/cli"
+	"github.com/shardfeed/shardfeed/internal/bench/suite"
 	"github.com/shardfeed/shardfeed/internal/bench/workload"
 )
 
@@ -23,7 +23,7 @@ func (o *options) runStages(ctx context.Context) error {
 	}
 	o.Program = []string{self, "bench", "--rank"}
 	o.Soak.Command = self
-	configs, printTable := []bench.Config{o.Config}, printResults
+	configs, printTable := []suite.Config{o.Config}, printResults
 	if o.overview {
 		configs, printTable = overviewConfigs(o.Config), printOverview
 	}
@@ -50,7 +50,7 @@ func (o *options) runStages(ctx context.Context) error {
 
 // measure runs the benchmarks that each of configs selects, and shows their progress. With --json, it prints each
 // result as soon as it is measured.
-func (o *options) measure(ctx context.Context, configs []bench.Config) (results []bench.Result, err error) {
+func (o *options) measure(ctx context.Context, configs []suite.Config) (results []suite.Result, err error) {
 	for i, config := range configs {
 		bar := cli.ProgressBar{Format: "%d of %d measured"}
 		if len(configs) > 1 {
@@ -74,7 +74,7 @@ func (o *options) measure(ctx context.Context, configs []bench.Config) (results 
 }
 
 // plot saves the charts of results in the --plot directory.
-func (o *options) plot(results []bench.Result) error {
+func (o *options) plot(results []suite.Result) error {
 	if o.overview {
 		return drawOverview(o.plotDir, results)
 	}
@@ -84,7 +84,7 @@ func (o *options) plot(results []bench.Result) error {
 // maxReliableSpread is the relative variation above which a measured ratio is considered unreliable.
 const maxReliableSpread = 0.2
 
-func warnIfNoisy(w io.Writer, results []bench.Result) {
+func warnIfNoisy(w io.Writer, results []suite.Result) {
 	numNoisy := 0
 	for _, r := range results {
 		if r.Spread > maxReliableSpread {
@@ -98,9 +98,9 @@ func warnIfNoisy(w io.Writer, results []bench.Result) {
 }
 
 func printList(w io.Writer) error {
-	workloads, measures := bench.List()
+	workloads, measures := suite.List()
 	out := tabwriter.NewWriter(w, 0, 8, 2, ' ', 0)
-	for i, entries := range [][]bench.Entry{workloads, measures} {
+	for i, entries := range [][]suite.Entry{workloads, measures} {
 		fmt.Fprintln(out, []string{"workloads", "measures"}[i])
 		for _, e := range entries {
 			fmt.Fprintf(out, "  %s\t%s\n", e.Name, e.About)
@@ -125,17 +125,17 @@ func removeData(dir string) (err error) {
 const maxPrintedRatio = 1000
 
 // hasPrintableRatio reports whether r has a ratio that means something to a reader.
-func hasPrintableRatio(r bench.Result) bool {
+func hasPrintableRatio(r suite.Result) bool {
 	return r.Against != "" && r.Ratio <= maxPrintedRatio && !comparesUnlikeMemory(r)
 }
 
 // comparesUnlikeMemory reports whether r compares allocations on Go's heap with a peer's resident memory.
-func comparesUnlikeMemory(r bench.Result) bool {
+func comparesUnlikeMemory(r suite.Result) bool {
 	return r.Measure == "reshuffle/memory" && isPeerComparison(r)
 }
 
 // printResults prints one table of results per benchmark.
-func printResults(w io.Writer, results []bench.Result) error {
+func printResults(w io.Writer, results []suite.Result) error {
 	out := tabwriter.NewWriter(w, 0, 8, 2, ' ', 0)
 	measure := ""
 	for _, r := range results {
@@ -149,7 +149,7 @@ func printResults(w io.Writer, results []bench.Result) error {
 			continue
 		}
 		fmt.Fprintf(out, "  %s\t%s %s", name, chart.FormatNumber(r.Value), r.Unit)
-		if r.Against == bench.Target {
+		if r.Against == suite.Target {
 			fmt.Fprintf(out, "\tneeded: at most %s", chart.FormatNumber(r.AgainstValue))
 			if r.Value > r.AgainstValue {
 				fmt.Fprint(out, "\tmissed")

@@ -4,14 +4,14 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/shardfeed/shardfeed/bench"
+	"github.com/shardfeed/shardfeed/internal/bench/suite"
 )
 
 func TestPrintResultsMarksMissedTargets(t *testing.T) {
 	var out strings.Builder
-	err := printResults(&out, []bench.Result{
-		{Measure: "remote", Workload: "idle", Value: 0, Unit: "cores", Against: bench.Target, AgainstValue: 0.1},
-		{Measure: "remote", Workload: "start", Value: 6, Unit: "s", Against: bench.Target, AgainstValue: 5},
+	err := printResults(&out, []suite.Result{
+		{Measure: "remote", Workload: "idle", Value: 0, Unit: "cores", Against: suite.Target, AgainstValue: 0.1},
+		{Measure: "remote", Workload: "start", Value: 6, Unit: "s", Against: suite.Target, AgainstValue: 5},
 	})
 	got := strings.Join(strings.Fields(out.String()), " ")
 	if want := "remote idle 0 cores needed: at most 0.1 start 6 s needed: at most 5 missed"; err != nil || got != want {
