@@ -1,7 +1,8 @@
 // Package compat tests that documented programs, and the files that the releases stored, keep working.
 //
 // The releases wrote the files in testdata, by running these tests in their own trees: see testdata/record, which must
-// replace any use of an internal package. If a test fails, change the code, not the files. README.md has the exception for wrong results.
+// replace any use of an internal package. If a test fails, change the code, not the files.
+// README.md has the exception for wrong results.
 package compat
 
 import (
