@@ -54,5 +54,5 @@ func ExampleKeep() {
 		fmt.Println(batch.View[int64](b.Column("input_ids")), batch.View[float32](b.Column("pixel_values")))
 	}
 	// Output:
-	// [10 2 11 2] [0 1]
+	// [11 2 10 2] [1 0]
 }

@@ -25,7 +25,7 @@ func TestAdviceRespectsWorkerLimit(t *testing.T) {
 		{workers: math.MaxInt16, room: 4, limit: 40000, computing: 1, want: "CPU-bound; use more cores and up to 40000 workers"},
 	} {
 		report := loader.Pace{Workers: c.workers, Room: c.room, Recent: time.Second, Wait: 1, Shortfall: 1, Fetch: time.Second, Computing: c.computing}
-		s := Stats{Stats: loader.Stats{Steps: 1 << 20}, Transform: time.Second, streams: c.streams, localRanks: 1}
+		s := Stats{Stats: loader.Stats{Steps: 1 << 20}, Transform: time.Second, Setup: Setup{streams: c.streams, localRanks: 1}}
 		s.Pace = pace.WithWorkerLimit(report, c.limit)
 		if _, advice := s.Bottleneck(); !strings.Contains(advice, c.want) || strings.Contains(advice, "AutoWorkers") {
 			t.Errorf("%+v: the advice is %q", c, advice)

@@ -9,7 +9,7 @@ package engine
 // have no reference to the Pipeline.
 //
 // Opening. A Dataset (dataset.go, files.go) is only a description. [Dataset.Open] turns it into a tree
-// of views (package internal/view). The leaves are tables of package shards, or streams. Each inner node
+// of views (package view). The leaves are tables of package storage, or streams. Each inner node
 // is an operation, such as a selection, and maps its sample numbers to those of the nodes below.
 //
 // Planning. The plan (plan.go) lists the sample numbers of the top view that this rank reads in each
@@ -18,7 +18,7 @@ package engine
 // stream_plan.go saves the file positions of streams.
 //
 // Open then passes the plan to the streams (stream_setup.go) and to the tables (cachesize.go). From it, a
-// table knows which shards to fetch next, and which to evict: see shards.Table.Follow. If the cache cannot hold the
+// table knows which shards to fetch next, and which to evict: see storage.Table.Follow. If the cache cannot hold the
 // shards of the first steps, Open normally fails. With Config.Select or the order "sequential", it only warns.
 //
 // Reading. Epochs runs a loader.Loader, whose workers call Pipeline.fetch for the next steps, and
@@ -28,7 +28,7 @@ package engine
 //  1. After [Dataset.Bucket], each planned sample is a group of rows, so it looks up those rows.
 //  2. It waits until any streams have produced their rows.
 //  3. It copies the rows into a batch, with view.Reader.
-//  4. It decodes images (package internal/imaging), and calls Config.Transform (usercode.go).
+//  4. It decodes images (package imaging), and calls Config.Transform (usercode.go).
 //
 // If a sample cannot be read and Options.SkipBad allows it, the skippingReader counts it (skip_failures.go), chooses a
 // replacement (skip_replacements.go), and reads the step again.
@@ -43,6 +43,6 @@ package engine
 //
 // The order may also depend on the run's history, such as the earlier weights of a mixture, or the number of shards
 // that the order "streaming:auto" chose to read at once. The cursor records that history, and package
-// internal/runstate rebuilds the order from it. With streams, internal/streamstate does so instead.
+// runstate rebuilds the order from it. With streams, streamstate does so instead.
 //
 // Once all checks have passed, Pipeline.setPlan replaces the plan, and passes it to the tables and the streams.

@@ -27,7 +27,7 @@ func Borrowed(t *storage.Table, path string) Dataset {
 	}}
 }
 
-// fileList holds a list of files from shards.Table.Snapshot, or nil if the files have not been listed yet.
+// fileList holds a list of files from storage.Table.Snapshot, or nil if the files have not been listed yet.
 type fileList = atomic.Pointer[[]byte]
 
 // fileDataset implements the Dataset returned by Files. It lists the files under path again each time it is opened.

@@ -67,7 +67,7 @@ func (p *Pipeline) Buckets() string { return p.reader.BucketColumn }
 // can pass the result to SplitShards as sizes to reproduce the split.
 func (p *Pipeline) Units() ([]int, error) { return p.set.Units() }
 
-// Snapshots returns the list of files (shards.Table.Snapshot) for each call to [Files] in the Dataset, from left
+// Snapshots returns the list of files (storage.Table.Snapshot) for each call to [Files] in the Dataset, from left
 // to right. Another process can set them as Options.Snapshot to read the same files. Within one Go program, the
 // Dataset does this automatically.
 func (p *Pipeline) Snapshots() (all [][]byte) {
@@ -78,7 +78,7 @@ func (p *Pipeline) Snapshots() (all [][]byte) {
 }
 
 // Stamp returns a text that changes if one of the local files is written or replaced: see
-// shards.Origin.Stamp. It is not a timestamp. Unlike [Pipeline.Version], it checks the files again on each call.
+// storage.Origin.Stamp. It is not a timestamp. Unlike [Pipeline.Version], it checks the files again on each call.
 func (p *Pipeline) Stamp() (string, error) {
 	all := ""
 	for _, table := range p.set.Tables() {

@@ -2,8 +2,8 @@
 // whose comments describe what users can rely on. The engine and the command call it directly.
 package storage
 
-// Open has two steps. Package internal/discover finds the files and their format. Then package internal/mapped maps
-// them, or package internal/cache decodes them first. See those packages for details.
+// Open has two steps. Package discover finds the files and their format. Then package mapped maps
+// them, or package cache decodes them first. See those packages for details.
 //
 // In this package, a key is a top-level field of a row. A flat table splits nested keys into batch columns such as
 // "position.x". A whole table is opened with Options.Whole, and keeps the original value of each key.

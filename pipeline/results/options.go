@@ -11,7 +11,7 @@ import (
 	"github.com/shardfeed/shardfeed/internal/engine/filesum"
 )
 
-// lenientOptions matches the Options of a shards.Origin that only decide whether something is an error. A job may
+// lenientOptions matches the Options of a storage.Origin that only decide whether something is an error. A job may
 // resume with a higher SkipBad, which comes last, and a pipeline sets LoosePad whenever it has a Transform.
 var lenientOptions = lazy.Regexp(` Loose(Fill|Pad)=true| SkipBad=\d+$`)
 

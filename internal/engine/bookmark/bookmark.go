@@ -65,7 +65,7 @@ const (
 	TransformedRows = iota // the output of a transform
 	PackedRows             // tokens that are packed into rows of a fixed length
 	StoredRows             // the input rows, unmodified
-	StoredWholeRows        // the input rows, read with shards.Options.Whole
+	StoredWholeRows        // the input rows, read with storage.Options.Whole
 	NumRowKinds            // the number of kinds
 )
 

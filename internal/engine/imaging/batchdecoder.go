@@ -16,7 +16,7 @@ import (
 type Config struct {
 	Images  Options
 	Seed    uint64
-	Whole   bool               // shards.Options.Whole: the program decodes the images itself
+	Whole   bool               // storage.Options.Whole: the program decodes the images itself
 	Pad     map[string]float64 // shards.Options.Pad: the columns to pad, which must not be segmentation masks
 	Workers int
 	Alloc   batch.Allocator // allocates the decoded batches

@@ -28,7 +28,7 @@
 // If the crop is (200,100)-(600,500) there, it is (100,50)-(300,250) in the depth image.
 // [BatchDecoder.Frames] (align.go and frames.go) finds the frames of a row from the headers of its files.
 //
-// The Python package reads individual rows (shards.Options.Whole). In that case, the BatchDecoder decodes nothing.
+// The Python package reads individual rows (storage.Options.Whole). In that case, the BatchDecoder decodes nothing.
 // Instead, the shardfeed command decodes single images for Python's workers, with the same decoders and frames.
 //
 // # Masks and coordinates

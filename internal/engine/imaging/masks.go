@@ -65,7 +65,7 @@ func isNamedLikeMask(column string) bool { return spatialName().MatchString(colu
 // warnAboutUndecodedMasks warns if the image options may alter or misalign a column that is named like a mask.
 // columnOptions contains the options that the user has set for individual columns.
 //
-// This check is for shards.Options.Whole, with which the program receives the image files and decodes them itself.
+// This check is for storage.Options.Whole, with which the program receives the image files and decodes them itself.
 // Where the answer depends on the number of channels, it is left to the returned function, which inspects one row.
 func warnAboutUndecodedMasks(
 	columns []storage.Column, decoders map[string]images.Decoder, columnOptions map[string]Options, warnings *columnWarnings,

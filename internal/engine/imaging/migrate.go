@@ -8,7 +8,7 @@ import (
 // This file recognizes images that v0.12.0 decoded to other values, so that a run does not resume on them silently.
 
 // hasCorrectedMaskRows reports whether v0.12.0 converted or interpolated a mask that is now recognized. It is for
-// shards.Options.Whole, with which the masks were left intact under all other options.
+// storage.Options.Whole, with which the masks were left intact under all other options.
 func hasCorrectedMaskRows(cfg Config, columns []storage.Column, decoders map[string]images.Decoder) (bool, error) {
 	for _, c := range columns {
 		d, isDecoded := decoders[c.Name]

@@ -12,7 +12,7 @@
 // This package runs the lanes, and produces the row for a given sample number. Other packages do the rest:
 //
 //   - endless.Order decides which samples belong to each step.
-//   - shards.Scanner decodes the files.
+//   - storage.Scanner decodes the files.
 //   - Package streamstate stores the choices of a run, such as the number of lanes.
 //   - Package bookmark defines the stored position of a lane.
 //

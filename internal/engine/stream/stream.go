@@ -75,7 +75,7 @@ func Open(cfg Config) (*Stream, error) {
 }
 
 // Reopen reads the same files with the options opts. It must be called before Pack and InferColumns. open is
-// shards.OpenStream, which a direct call would link into programs that open no files.
+// storage.OpenStream, which a direct call would link into programs that open no files.
 func (s *Stream) Reopen(open func(string, storage.Options) (*storage.Stream, error), opts storage.Options) error {
 	opts.Snapshot = s.Head().Snapshot()
 	files, err := open(s.Path, opts)

@@ -11,7 +11,7 @@ import (
 
 // This file translates the upcoming steps into rows of each table, so that the tables can prefetch their shards.
 
-// Follow tells each table which of its rows will be needed: see shards.Table.Follow. Follow may be called again while
+// Follow tells each table which of its rows will be needed: see storage.Table.Follow. Follow may be called again while
 // the tables are being read.
 //
 // steps yields the steps of an epoch, omitting the first skip steps. It should be cheap to start, because it is called

@@ -20,7 +20,7 @@ type schema struct {
 
 	set           *Set // defines the sample numbers in steps
 	tables        []*sourceTable
-	encodesValues bool     // shards.Options.Whole: values carry their types, for reading rows individually
+	encodesValues bool     // storage.Options.Whole: values carry their types, for reading rows individually
 	padValues     [][]byte // each column's encoded padding value, or nil
 	addsMask      bool     // whether the last column is an attention mask that no table has
 }

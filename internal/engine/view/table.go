@@ -40,7 +40,7 @@ type sourceTable struct {
 
 	// open opens the same rows again with other options.
 	open func(storage.Options) (Table, error)
-	// openStream is shards.OpenStream, or nil if there are no files. Calling it indirectly keeps the file
+	// openStream is storage.OpenStream, or nil if there are no files. Calling it indirectly keeps the file
 	// formats from being linked into programs that use only custom data.
 	openStream func(string, storage.Options) (*storage.Stream, error)
 

@@ -78,7 +78,7 @@ func NewLocator(r mapped.Reader) *Locator {
 	return l
 }
 
-// Locate implements shards.Table.Locate. row must be in range.
+// Locate implements storage.Table.Locate. row must be in range.
 func (l *Locator) Locate(row int) (file string, rowInFile int, err error) {
 	parts := l.parts()
 	part := parts.At(row)

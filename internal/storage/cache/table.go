@@ -72,7 +72,7 @@ func datasetOf(r mapped.Reader) *dataset {
 	return nil
 }
 
-// ValueFile implements shards.Table.ValueFile.
+// ValueFile implements storage.Table.ValueFile.
 func ValueFile(r mapped.Reader, column, row int) string {
 	if d := datasetOf(r); d == nil || d.folder == nil {
 		return ""

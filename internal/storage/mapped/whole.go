@@ -85,7 +85,7 @@ func (t *Table) exemptStructLists() {
 }
 
 // encodeWhole returns a copy of the batch flat with every value serialized in the format of package value, as
-// shards.Options.Whole requires. If decoded is not nil, its columns are included in the result.
+// storage.Options.Whole requires. If decoded is not nil, its columns are included in the result.
 func (r *batchReader) encodeWhole(flat, decoded *batch.Batch) (*batch.Batch, error) {
 	columns := make([]batch.Column, len(r.fields))
 	for i := range columns {

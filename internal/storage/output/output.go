@@ -12,8 +12,6 @@
 // segment. The next attempt at part 1 receives the note of the first segment and resumes from there. When
 // it is done, it joins both parts. If a scheduler then runs part 0 again, that attempt finds the receipt and
 // does nothing.
-//
-// Deprecated: This is shardfeed's own plumbing. It keeps working, but programs don't need it.
 package output
 
 // A [Target] stores the segments and records. A directory target (folder.go, folderattempt.go) keeps them in a

@@ -30,7 +30,7 @@ type prefetchState struct {
 	scanStreak int // number of consecutive correct predictions
 }
 
-// follow implements shards.Table.Follow.
+// follow implements storage.Table.Follow.
 func (r *sharedState) follow(order order) error {
 	needed, steps := r.workingSet(order(0, 0))
 	budget := r.Account.Budget(needed)

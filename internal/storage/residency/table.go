@@ -37,7 +37,7 @@ func Open(ctx context.Context, cfg Config, head *mapped.Table) *Table {
 	return &Table{Sparse: sparse, state: m.sharedState, close: sync.OnceValue(closeAll)}
 }
 
-// Follow implements shards.Table.Follow.
+// Follow implements storage.Table.Follow.
 func (t *Table) Follow(order func(epoch, skip int) iter.Seq[batch.Step]) error {
 	return t.state.follow(order)
 }

@@ -1,5 +1,5 @@
 // Package scan reads a dataset's files sequentially, and returns their rows in windows, which are small in-memory
-// tables. It implements shards.Stream and shards.Scanner. Unlike a shards.Table, it needs only the file listing: it
+// tables. It implements storage.Stream and storage.Scanner. Unlike a shards.Table, it needs only the file listing: it
 // does not count rows, use the cache, or shuffle. The caller chooses the files and their order, as the lanes of
 // internal/engine/stream do.
 //

@@ -6,7 +6,7 @@ import (
 	"github.com/shardfeed/shardfeed/internal/storage/format"
 )
 
-// Locate implements shards.Stream.Locate.
+// Locate implements storage.Stream.Locate.
 func (s *Stream) Locate(name string, row int) (file string, rowInFile int) {
 	u := s.byName[name]
 	if u == nil {

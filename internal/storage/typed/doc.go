@@ -9,8 +9,6 @@
 //
 // A [Piece] is either a batch column or a series of values encoded by package value, which preserves numeric types,
 // units and precision. Package coltype infers a common type for the values and determines how it is stored.
-//
-// Deprecated: This is shardfeed's own plumbing. It keeps working, but programs don't need it.
 package typed
 
 // # Shards

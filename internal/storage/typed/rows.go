@@ -54,7 +54,7 @@ func Values(rows int, add func(to *value.Buffer, row int)) Piece {
 	return Piece{Column: format.Encode(c, add).Column, Kind: "value"}
 }
 
-// Whole returns a piece for a batch column that was read with shards.Options.Whole. It parses JSON, unless the source
+// Whole returns a piece for a batch column that was read with storage.Options.Whole. It parses JSON, unless the source
 // declares it as a type. declared may be nil.
 func Whole(c batch.Column, changes value.Changes, declared *coltype.Type) Piece {
 	p := Piece{Column: c, Kind: "value", Origin: coltype.Origin{Declared: declared}}

@@ -35,7 +35,7 @@ class Files:
     # does not mention the selection.
     was_copied = False
     timeout = 0.0  # In seconds. 0 disables the timeout.
-    _snapshot: str | None = None  # Identifies the files found on first open: see Go's shards.Options.Snapshot.
+    _snapshot: str | None = None  # Identifies the files found on first open: see Go's storage.Options.Snapshot.
 
     def __init__(self, data: Any, options: Mapping[str, Any], folder: str = "") -> None:
         require_unix()

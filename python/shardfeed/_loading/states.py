@@ -34,7 +34,7 @@ _RANK_ENTRY = re.compile(f"{_NUMBER}: ({OWN_SAMPLER}[^;]*)")  # one entry of "0:
 
 
 class Order(NamedTuple):
-    """A parsed "order" string, as returned by Reader.parse_order. It mirrors Go's pipeline.SavedOrder."""
+    """A parsed "order" string, as returned by Reader.parse_order. It mirrors Go's engine.SavedOrder."""
 
     accumulation: int  # the number of batches per optimizer step
     optimizer: str  # the order that the run would have if each optimizer step were a single batch

@@ -129,7 +129,7 @@ type Table struct {
 	Origins    bool                `json:"origins"` // whether batches include each sample's file and row
 	Dropped    bool                `json:"dropped"` // whether a batch lists its dropped samples
 	Contiguous bool                `json:"slots"`   // whether a rank gets consecutive rows of the global batch
-	Buckets    string              `json:"buckets"` // see pipeline.Pipeline.Buckets
+	Buckets    string              `json:"buckets"` // see engine.Pipeline.Buckets
 	Streams    bool                `json:"streams"` // whether the dataset contains a stream
 	Endless    bool                `json:"endless"` // whether an epoch never ends
 	Workers    int                 `json:"workers"`
@@ -141,7 +141,7 @@ type Table struct {
 	// by prefetching and by a restart of this process.
 	EpochLimit string `json:"epoch_limit,omitempty"`
 
-	// Snapshots is the result of pipeline.Pipeline.Snapshots. Python includes it in later requests, so that they read
+	// Snapshots is the result of engine.Pipeline.Snapshots. Python includes it in later requests, so that they read
 	// the same files.
 	Snapshots [][]byte `json:"snapshots"`
 
@@ -159,7 +159,7 @@ type ResumeResult struct {
 	Epoch    int
 	Skip     int    // number of batches already consumed in Epoch
 	Order    string // the new value of Table.Order
-	Recorded bool   // true if a new process needs the cursor to reproduce the order; see pipeline.SavedOrder
+	Recorded bool   // true if a new process needs the cursor to reproduce the order; see engine.SavedOrder
 	// OldFiles is set if files were added, and Epoch finishes on the old ones. Order then applies to the other epochs.
 	OldFiles *EpochTable
 }
@@ -187,7 +187,7 @@ type Call struct {
 
 	// Resume resumes a run from a cursor. The result is a [ResumeResult].
 	Resume *sampler.Cursor
-	// ParseOrder parses a cursor's Order string into a pipeline.SavedOrder.
+	// ParseOrder parses a cursor's Order string into a engine.SavedOrder.
 	ParseOrder *string
 	// CompareFiles has two Order strings. The result says how the second one's files differ from the first one's, and
 	// is empty if they match.
@@ -223,7 +223,7 @@ type Call struct {
 
 	// Seek announces the step at which an iteration over streams starts. Go warns if reaching it is slow.
 	Seek *batch.Step
-	// Jump calls pipeline.Pipeline.Jump with these arguments.
+	// Jump calls engine.Pipeline.Jump with these arguments.
 	Jump *[2]batch.Step
 	// Describe requests an updated Table that includes the columns produced by stream transforms. Go runs the
 	// transforms on a few rows, so a worker must already have registered with Enlist.

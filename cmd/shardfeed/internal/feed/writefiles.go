@@ -11,7 +11,7 @@ import (
 // fileFingerprints is the result of Call.Stamp. Unfinished writes store these hashes, and recompute their stored rows
 // if one has changed.
 type fileFingerprints struct {
-	// Files changes if a local file is written, replaced or copied: see shards.Origin.Stamp.
+	// Files changes if a local file is written, replaced or copied: see storage.Origin.Stamp.
 	Files string `json:"files"`
 	// Companions covers the sizes and the modification times or ETags of all files. The dataset's version already covers
 	// those of the data files, so a write sees it change only with a companion file, such as a file of labels.

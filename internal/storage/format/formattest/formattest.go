@@ -53,7 +53,7 @@ type Case struct {
 //   - Truncated and corrupt files cause no panic, and errors include the file name.
 //   - shards.Open returns the same rows through the cache, with a small cache size limit, through a local index, and
 //     through an index over HTTP.
-//   - shards.OpenStream returns the same rows with and without an index, and can resume at each window.
+//   - storage.OpenStream returns the same rows with and without an index, and can resume at each window.
 //
 // Run changes variables of package cache, so it must not be called from a parallel test.
 func Run(t *testing.T, f *format.Format, cases ...Case) {

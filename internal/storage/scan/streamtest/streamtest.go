@@ -1,4 +1,4 @@
-// Package streamtest provides test helpers that check that a shards.Stream returns the same rows as a shards.Table,
+// Package streamtest provides test helpers that check that a storage.Stream returns the same rows as a shards.Table,
 // and that it can be resumed.
 package streamtest
 
@@ -14,7 +14,7 @@ import (
 	"github.com/shardfeed/shardfeed/internal/storage"
 )
 
-// Window is a snapshot of a shards.Window, for comparison in tests.
+// Window is a snapshot of a storage.Window, for comparison in tests.
 type Window struct {
 	Rows    []string // rows as formatted by the Rows function
 	Files   []string // source files of the first and last rows

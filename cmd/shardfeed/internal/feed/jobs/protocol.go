@@ -62,7 +62,7 @@ type Job struct {
 // Result is the header of a worker's response to a job.
 type Result struct {
 	Columns   []batch.Field // the output columns; all are ragged, and Shape describes one element
-	LeftOut   []string      // columns omitted because they cannot be packed: see pipeline.Rows.LeaveOut
+	LeftOut   []string      // columns omitted because they cannot be packed: see engine.Rows.LeaveOut
 	Inputs    []byte        // int32 indices for pipeline.Rows.SetInputs, or nil; a JSON list would be slow to parse
 	Bad       []Bad
 	Seconds   float64 // elapsed time of the job

@@ -18,7 +18,7 @@ type rowKey struct {
 }
 
 // groupColumnsByKey returns the keys of a row's dict, grouping the columns of each flattened struct under one key.
-// paths maps column names to field paths, as returned by shards.Table.Paths.
+// paths maps column names to field paths, as returned by storage.Table.Paths.
 func groupColumnsByKey(columns []storage.Column, paths map[string][]string) (keys []rowKey) {
 	taken, structs := map[string]bool{}, map[string]int{}
 	for _, c := range columns {
