@@ -41,8 +41,3 @@ func (r resumer) splitCorrections(c sampler.Cursor) []string {
 	}
 	return []string{"it was split after an operation that can repeat rows, and is now split first"}
 }
-
-// PropertiesWithAllSelections describes the dataset as the states of v0.12.0 do.
-func (q fixedDrawQueries) PropertiesWithAllSelections() []string {
-	return q.data.set.PropertiesWithAllSelections()
-}

@@ -180,8 +180,6 @@ func (s *server) dispatch(ctx context.Context, c Call) ([]byte, error) {
 			return nil, err
 		}
 		return json.Marshal(row)
-	case c.AllSelections:
-		return json.Marshal(s.draws.PropertiesWithAllSelections())
 	case c.Stats:
 		return s.stats()
 	case c.Rows != nil && s.rows != nil && s.table.Streams:

@@ -177,7 +177,6 @@ func (s *server) open(ctx context.Context, c callConn) error {
 type fixedDrawQueries interface {
 	TakeEpochLimit() string
 	OmittedRow() (string, error)
-	PropertiesWithAllSelections() []string
 }
 
 // samplerPrefetchSteps is the number of steps to prefetch from a Python sampler when Config.AutoWorkers is set.
@@ -284,7 +283,7 @@ func (r Request) describeColumns(p *engine.Pipeline) (all []Column, err error) {
 		case isMissingPad && p.Table() != nil && slices.Contains(p.Table().OneLength(), c.Name):
 			all = append(all, Column{Field: c.Field, Kind: c.Kind, Pad: true})
 			continue
-		// For compatibility: v0.3.0 returned most uint8 lists as bytes.
+		// Without padding, a list of uint8 is returned as bytes, as docs/formats/columns.md says.
 		case isMissingPad && isByteList:
 			r.Warn(fmt.Sprintf("column %q contains lists of uint8, which are returned as bytes; "+
 				"to get a tensor, pass pad={%q: 0}", c.Name, c.Name))

@@ -212,8 +212,6 @@ type Call struct {
 	Units bool
 	// OmittedRow requests the name of a row that the dataset lacks because of a fixed draw, or "".
 	OmittedRow bool
-	// AllSelections requests the dataset's properties, with the selections of whole draws that Table.Order omits.
-	AllSelections bool
 	// Lost requests the result of pipeline.Pipeline.LostRows.
 	Lost bool
 	// Waiting requests a string that describes what the pipeline is blocked on, for a timeout message.
