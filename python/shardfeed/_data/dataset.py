@@ -465,7 +465,7 @@ class Dataset(_Base):
         # Random crops and flips are seeded by the epoch, which a Dataset does not know. Draw one from the global random
         # number generator, which loaders seed.
         epoch = random.getrandbits(31) if image_options.is_random(options) else 0
-        payload = self._ask(methodcaller("rows", epoch, 0, indices))
+        payload: bytearray = self._ask(methodcaller("rows", epoch, 0, indices))
         # With skip_bad, the reader process replaces the rows of missing shards. If it chose held-out rows, repeat the
         # request with the set of allowed rows.
         if options.get("skip_bad") and (read := payload_row_indices(payload)) != indices:
