@@ -131,4 +131,5 @@ type Failure struct {
 	Limit *Limit // nil if there is no limit
 }
 
+// Error returns the message of Err.
 func (f Failure) Error() string { return f.Err.Error() }
