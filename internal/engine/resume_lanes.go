@@ -19,8 +19,8 @@ import (
 // may be from one rank, or joined from several. Besides the bookmarks, it has two lists of source IDs:
 //
 //   - Changed contains the streams that are known to have changed.
-//   - PossiblyChanged contains the streams that may have changed unnoticed, in the lanes of other ranks. Older releases
-//     listed a stream there when a resume allowed changes.
+//   - PossiblyChanged contains the streams that may have changed unnoticed, in the lanes of other ranks. The list comes
+//     only from a loaded cursor.
 
 // restorePositions sets each stream's starting read position from the saved checkpoint, for a run that continues at
 // resumeAt. Unless cfg.AllowChanges is set, it returns an error if a stream has changed and the checkpoint lacks its

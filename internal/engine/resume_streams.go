@@ -94,7 +94,7 @@ func (r resumer) laneChangeAdvice(saved streamCursor, sourceID int) string {
 
 // supportsLaneChange reports whether the checkpoint contains enough detail to resume the given source with a
 // different number of lanes (parallel readers). It returns false only if that detail is known to be missing, as in
-// checkpoints from older releases.
+// checkpoints whose bookmarks do not track their inputs.
 func (c streamCursor) supportsLaneChange(sourceID int) bool {
 	hasStarted := c.Epoch > 0 || c.Step > 0
 	if hasStarted && !c.bookmarks.TracksInputs() { // no bookmark is in the current format

@@ -27,7 +27,7 @@
 // rank r to new rank r modulo the new number of ranks. If the example resumes with 1 rank, that
 // rank takes over both shares. If it resumes with 3, the third rank starts from zero.
 //
-// A share is incomplete if the new rank doesn't get the old rank's cursor, or if an earlier release saved
+// A share is incomplete if the new rank doesn't get the old rank's cursor, or if that cursor contains
 // no counts. The rank then saves only ALL from there on. Consumed still knows the rows from that, and
 // reports the tokens as unknown. A sum that lacks a share is never reported.
 //

@@ -66,7 +66,7 @@ func Run(s Steps) (complete bool, err error) {
 type Fingerprint struct {
 	// Plan contains human-readable settings. A missing key means that the setting is unset.
 	Plan map[string]string `json:"plan"`
-	// Checks contains hashes. A hash is compared only if both fingerprints have it, because older releases stored
+	// Checks contains hashes. A hash is compared only if both fingerprints have it, because a stored one may have
 	// fewer.
 	Checks map[string]string `json:"checks,omitempty"`
 }

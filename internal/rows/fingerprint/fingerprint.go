@@ -26,8 +26,8 @@ const (
 	processKey   = "process=" // Python adds and reads this entry; see _data/fingerprints.py
 )
 
-// Files is the fingerprint of all sources of a run. The zero value means that nothing is known, as in the cursors of
-// releases before v0.13.0.
+// Files is the fingerprint of all sources of a run. The zero value means that nothing is known, as in the cursors that
+// migrate.go handles.
 type Files struct {
 	Sources   []Source // indexed by the source's ID in the run
 	Selection string   // a hash of pipeline.Config.Select, or "" if that is nil

@@ -44,7 +44,7 @@ func identityOf(formatName string, opts Options, whole ipcfile.Whole, plan *form
 			values = append(values, fmt.Sprint(field.Name, ":", value))
 		}
 	}
-	if csv.WereNullsMisread(opts.Format.CSV) { // an unfinished write job of an earlier release has stored wrong values
+	if csv.WereNullsMisread(opts.Format.CSV) { // stored keys contain this entry, so it must not change
 		values = append(values, "NullsRevision:1")
 	}
 	if revision := csv.SeparatorRevision(opts.Format.CSV); revision > 0 {

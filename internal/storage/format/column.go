@@ -42,7 +42,7 @@ type Column struct {
 	// OneLength indicates that the column holds variable-length lists that happen to be equally long.
 	OneLength bool
 	// LooseUnit indicates that Unit comes from the file's metadata, not from the column's type. The same column may
-	// then hold plain numbers in other files, and in indexes written by earlier releases.
+	// then hold plain numbers in other files, and in indexes that store no unit.
 	LooseUnit bool
 	// Blank indicates that the column has the kind ipcfile.Bytes only because all its values are empty. The same column
 	// may then hold images or text in other files. In a hashed column, it indicates that all rows are null.

@@ -117,8 +117,8 @@ func (j *Job) Run(ctx context.Context) (complete bool, err error) {
 var alwaysDescribedOptions = strings.Fields(`Tokens TokenType Documents EndOfText Marker Types CSV Field Orient Refs Classes EveryIndex
 	FileNames ImageNames Required Wanted`)
 
-// describeOptions returns the text that represents the options in inputsKey. Indexes store that key, so an option
-// that earlier releases lack must be omitted unless it is set.
+// describeOptions returns the text that represents the options in inputsKey. Indexes store that key, so a new
+// option must be omitted unless it is set.
 func (j *Job) describeOptions() string {
 	var fields []string
 	options := j.Options.Format

@@ -27,7 +27,7 @@ type Column struct {
 	Field batch.Field
 	Kind  Kind
 	Unit  time.Duration // the unit of a date, time or duration column, otherwise 0
-	// HasRecordedUnit reports whether Unit comes from a shard file written by shardfeed. Earlier releases did not
+	// HasRecordedUnit reports whether Unit comes from a shard file written by shardfeed. Not all such files
 	// store the unit.
 	HasRecordedUnit bool
 	Encodings       traits.Encodings

@@ -6,7 +6,7 @@ import (
 )
 
 // propagateTimeUnit copies the recorded time unit between a and b, which are the same column in two shards, if one of
-// them has no unit. Earlier releases did not record units, and a resumed write job may mix old and new shards.
+// them has no unit. A table may mix shards that record units with shards that do not.
 func propagateTimeUnit(a, b *ipcfile.Column) {
 	switch {
 	case a.HasRecordedUnit && b.Unit == 0:

@@ -149,7 +149,7 @@ func (o *options) prepare() (err error) {
 	case o.order == "lanes" && o.data == "" && !o.isSet("shards"):
 		return cli.Usagef("--order lanes requires shard sizes; " +
 			"pass --data DIR, or --shards N to simulate N shards of equal size")
-	case o.order == "interleaved" && o.data == "" && !o.isSet("shards"): // not an error, because earlier releases accept it
+	case o.order == "interleaved" && o.data == "" && !o.isSet("shards"):
 		cli.Logf("--order interleaved depends on shard sizes, and assumes a single shard; " +
 			"pass --data DIR, or --shards N to simulate N shards of equal size")
 	}

@@ -1,6 +1,8 @@
 package train
 
 import (
+	"strconv"
+
 	"github.com/shardfeed/shardfeed/internal/base/fault"
 	"github.com/shardfeed/shardfeed/trainer/checkpoint"
 )
@@ -19,8 +21,11 @@ type dataRules struct {
 	onlyTestDirs         []string // if not nil, the only directories next to a train directory that may contain test data
 }
 
+// currentDataVersion is the data version of a new run.
+const currentDataVersion = 3
+
 // newRunRules contains the rules of a new run.
-var newRunRules = dataRules{version: "3"}
+var newRunRules = dataRules{version: strconv.Itoa(currentDataVersion)}
 
 // readDataRules returns the rules of the latest checkpoint in dir, or newRunRules if there is no valid checkpoint.
 func readDataRules(dir string) (dataRules, error) {
