@@ -89,7 +89,7 @@ def resnet_step(folder: Path, count: int, channels_last: bool) -> Repeat:
 
     def step() -> None:
         optimizer.zero_grad()
-        torch.nn.functional.cross_entropy(net(images), labels).backward()
+        torch.autograd.backward(torch.nn.functional.cross_entropy(net(images), labels))
         optimizer.step()
 
     return step
