@@ -5,4 +5,5 @@
 // [MeasureLoader] does the same for a plain loader, and takes the arguments of loader.New.
 package bench
 
-// The benchmarks of shardfeed itself are in internal/bench/suite, and in the subdirectories. README.md describes them.
+// The benchmarks of shardfeed itself are in the subdirectories, and in cmd/shardfeed/internal/bench/suite.
+// README.md describes them.

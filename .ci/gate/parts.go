@@ -181,7 +181,7 @@ func (p *plan) testStacks() {
 // smokeTestBenchmarks queues a nightly step that runs one iteration of each Go benchmark in the bench and
 // trainer/ranks/local packages.
 func (p *plan) smokeTestBenchmarks() {
-	const packages = "./bench ./internal/bench/suite ./trainer/ranks/local"
+	const packages = "./bench ./cmd/shardfeed/internal/bench/suite ./trainer/ranks/local"
 	command := p.onLoopback + "go test -run '^$' -bench . -benchtime 1x " + packages
 	p.addAfterBuild(step{name: "benchmarks", command: command, inputs: goInputs(packages)}.nightlyOnly().withPhase(phaseSerialLast))
 }

@@ -9,7 +9,7 @@ import (
 	"strings"
 	"testing"
 
-	benchsuite "github.com/shardfeed/shardfeed/internal/bench/suite"
+	benchsuite "github.com/shardfeed/shardfeed/cmd/shardfeed/internal/bench/suite"
 	"github.com/shardfeed/shardfeed/pipeline/convert"
 	"github.com/shardfeed/shardfeed/shards"
 	"github.com/shardfeed/shardfeed/trainer/checkpoint"

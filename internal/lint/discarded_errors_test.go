@@ -21,7 +21,7 @@ var fileAccess = regexp.MustCompile(`^(os\.(Stat|Lstat|ReadDir|ReadFile|Open|Ope
 
 // mayDiscardErrors lists the directories and files in which no failed file access can change rows, warnings or the state of a job.
 var mayDiscardErrors = map[string]string{
-	"bench": "it only measures", "internal/bench": "it only measures",
+	"bench":              "it only measures",
 	"internal/measuring": "it only measures", "cmd/shardfeed/internal/bench": "it only measures",
 	"examples": "they are short on purpose", "internal/testsupport": "it serves tests", "internal/cudasim": "it serves tests",
 	"internal/platform": "it inspects the machine", "internal/waiting": "it inspects the machine", "pinned": "it inspects the machine",

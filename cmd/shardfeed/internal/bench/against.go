@@ -11,10 +11,10 @@ import (
 	"strings"
 	"syscall"
 
+	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/bench/suite"
 	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/chart"
 	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/cli"
 	"github.com/shardfeed/shardfeed/internal/base/printable"
-	"github.com/shardfeed/shardfeed/internal/bench/suite"
 )
 
 // maxRuns is the number of times a suspected regression is measured before --against reports it. suite.Worse ignores

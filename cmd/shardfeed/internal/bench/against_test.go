@@ -9,7 +9,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/shardfeed/shardfeed/internal/bench/suite"
+	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/bench/suite"
 )
 
 // simulateRun returns 100 benchmark results with 7% noise, of which about 5% are outliers. The result named slow is a

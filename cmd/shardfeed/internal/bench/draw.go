@@ -10,8 +10,8 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/bench/suite"
 	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/chart"
-	"github.com/shardfeed/shardfeed/internal/bench/suite"
 	"github.com/shardfeed/shardfeed/internal/files/atomicdir"
 )
 

@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/shardfeed/shardfeed/internal/bench/suite"
+	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/bench/suite"
 )
 
 // imageRecipes returns the names of the image-loading benchmarks, which are prefixed with "shape-".

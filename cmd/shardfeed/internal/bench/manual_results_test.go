@@ -10,7 +10,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/shardfeed/shardfeed/internal/bench/suite"
+	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/bench/suite"
 )
 
 // publishedResults holds the benchmark results in docs/reference/results.json. The file has the format that --results

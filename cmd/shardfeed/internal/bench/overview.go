@@ -7,7 +7,7 @@ import (
 
 	"github.com/spf13/pflag"
 
-	"github.com/shardfeed/shardfeed/internal/bench/suite"
+	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/bench/suite"
 )
 
 // The overview is the table of "bench --overview". It follows a batch through the five stages, and compares each stage

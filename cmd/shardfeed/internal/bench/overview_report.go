@@ -9,8 +9,8 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/bench/suite"
 	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/chart"
-	"github.com/shardfeed/shardfeed/internal/bench/suite"
 )
 
 // find returns the result that the row shows. If several results match, it returns the one that is least favorable to

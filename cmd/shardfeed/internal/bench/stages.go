@@ -9,10 +9,10 @@ import (
 	"strings"
 	"text/tabwriter"
 
+	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/bench/suite"
+	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/bench/workload"
 	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/chart"
 	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/cli"
-	"github.com/shardfeed/shardfeed/internal/bench/suite"
-	"github.com/shardfeed/shardfeed/internal/bench/workload"
 )
 
 // runStages benchmarks the individual stages of loading and training, then prints and optionally plots the results.

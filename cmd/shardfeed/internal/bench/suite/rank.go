@@ -10,7 +10,7 @@ import (
 	"os"
 	"time"
 
-	"github.com/shardfeed/shardfeed/internal/bench/workload"
+	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/bench/workload"
 	"github.com/shardfeed/shardfeed/internal/measuring"
 	"github.com/shardfeed/shardfeed/internal/waiting/clock"
 	"github.com/shardfeed/shardfeed/trainer/ranks/local"

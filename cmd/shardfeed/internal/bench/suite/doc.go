@@ -25,7 +25,7 @@
 // The command shardfeed bench prints the results. The same measurements are
 // available as Go benchmarks:
 //
-//	go test -run '^$' -bench . ./internal/bench/suite
+//	go test -run '^$' -bench . ./cmd/shardfeed/internal/bench/suite
 //
 // The Python programs of the peers, and those for "shardfeed bench --recipes", are in the top-level directory bench.
 package suite

@@ -4,7 +4,7 @@ import (
 	"context"
 	"errors"
 
-	"github.com/shardfeed/shardfeed/internal/bench/workload"
+	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/bench/workload"
 	pipe "github.com/shardfeed/shardfeed/pipeline"
 )
 

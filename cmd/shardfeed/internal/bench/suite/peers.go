@@ -16,7 +16,7 @@ import (
 	"time"
 
 	"github.com/shardfeed/shardfeed/batch"
-	"github.com/shardfeed/shardfeed/internal/bench/workload"
+	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/bench/workload"
 )
 
 // peerMeasures are the benchmarks that can use a third-party system as their baseline.

@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/shardfeed/shardfeed/internal/bench/workload"
+	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/bench/workload"
 	"github.com/shardfeed/shardfeed/internal/testsupport/needs"
 )
 

@@ -10,7 +10,7 @@ import (
 	"slices"
 	"strconv"
 
-	"github.com/shardfeed/shardfeed/internal/bench/workload"
+	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/bench/workload"
 	"github.com/shardfeed/shardfeed/sampler"
 )
 

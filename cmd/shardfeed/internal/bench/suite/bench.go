@@ -10,7 +10,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/shardfeed/shardfeed/internal/bench/workload"
+	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/bench/workload"
 	"github.com/shardfeed/shardfeed/internal/files/disk"
 )
 

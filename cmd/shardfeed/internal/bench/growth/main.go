@@ -1,6 +1,6 @@
 // Command growth checks that the cost of reading a dataset grows linearly with its size:
 //
-//	go run ./internal/bench/growth
+//	go run ./cmd/shardfeed/internal/bench/growth
 //
 // For JSON lines, CSV and Parquet, it reads a table, and one with ten times the rows, columns,
 // keys or files. Each is read by a new process with an empty cache. It prints the ratios of CPU
@@ -14,7 +14,7 @@ import (
 	"fmt"
 	"os"
 
-	"github.com/shardfeed/shardfeed/internal/bench/suite"
+	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/bench/suite"
 )
 
 const maxRatio = 12

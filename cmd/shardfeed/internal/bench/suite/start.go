@@ -10,7 +10,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/shardfeed/shardfeed/internal/bench/workload"
+	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/bench/workload"
 	"github.com/shardfeed/shardfeed/internal/waiting/clock"
 	"github.com/shardfeed/shardfeed/trainer/ranks/launch"
 )

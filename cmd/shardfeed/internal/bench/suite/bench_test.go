@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/shardfeed/shardfeed/internal/bench/workload"
+	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/bench/workload"
 )
 
 // Benchmark runs the measurements of "shardfeed bench" as Go benchmarks, for profiling and for benchstat.
