@@ -4,14 +4,32 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/handle"
 	"github.com/shardfeed/shardfeed/sampler"
 	"github.com/shardfeed/shardfeed/trainer"
 )
 
-// pipeline has the methods of pipeline.Pipeline that a type which embeds one may override. Train gets the other methods
-// from handle.EngineOf. Neither links the file format readers into programs that do not need them.
+// pipeline has the methods by which Train recognizes a pipeline.Pipeline, or a type that embeds one. Train gets the other
+// methods from seekerOf and handle.EngineOf. None links the file format readers into programs that do not need them.
 type pipeline = handle.Pipeline
+
+// seeker has the methods of handle.Engine that pipeline.Pipeline has too.
+type seeker interface {
+	Endless() bool
+	Seek(epoch, skip int)
+	Cursor(after batch.Step) sampler.Cursor
+}
+
+// seekerOf returns the seeker of data, or false if data is not a pipeline. It prefers data's own methods to those of the
+// engine, because a type that embeds a pipeline may override them.
+func seekerOf(data any) (seeker, bool) {
+	engine, isPipeline := handle.EngineOf(data)
+	if own, ok := data.(seeker); ok && isPipeline {
+		return own, true
+	}
+	return engine, isPipeline
+}
 
 // dropsLast reports whether data is a pipeline with Config.DropLast set. It tries the DropsLast method first, because
 // comparing step counts is inconclusive on a rank that has no samples in the last step.

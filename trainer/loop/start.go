@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"io/fs"
 
-	"github.com/shardfeed/shardfeed/internal/handle"
 	"github.com/shardfeed/shardfeed/internal/rows/fingerprint"
 	"github.com/shardfeed/shardfeed/sampler"
 	"github.com/shardfeed/shardfeed/trainer/checkpoint"
@@ -129,7 +128,7 @@ func findStart(dir string, data Resumer, dropLast bool) (Start, error) {
 	// A pipeline's Resume handles its own Config.DropLast. This is for Run.DropLast, which no Resumer knows about.
 	if step > 0 && step >= epochBatches(data, data.Sampler(), dropLast, epoch) { // only the dropped step is left
 		epoch, step = epoch+1, 0
-		if p, ok := handle.EngineOf(data); ok && !p.HasStreams() {
+		if p, ok := seekerOf(data); ok && !hasStreams(data) {
 			p.Seek(epoch, step) // so that Sampler describes that epoch
 		}
 	}

@@ -46,7 +46,7 @@ func epochBatches(data any, order sampler.Distributed, dropLast bool, epoch int)
 // accumulationShape describes how data splits each sampler step of an epoch into batches for gradient accumulation.
 // There is one batch per step unless data is a pipeline with Config.Accumulation set.
 func accumulationShape(data any, epoch int) accumulation.Shape {
-	if p, ok := handle.EngineOf(data); ok {
+	if p, ok := seekerOf(data); ok {
 		if shape, _, err := accumulation.Parse(fingerprint.Trim(p.Cursor(batch.Step{Epoch: epoch, Index: -1}).Order)); err == nil {
 			return shape
 		}

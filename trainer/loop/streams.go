@@ -16,7 +16,7 @@ func hasStreams(data any) bool {
 }
 
 func isEndless(data any) bool {
-	p, ok := handle.EngineOf(data)
+	p, ok := seekerOf(data)
 	return ok && p.Endless()
 }
 
@@ -24,8 +24,8 @@ func isEndless(data any) bool {
 // (bookmarks) of every rank, so all ranks must call it.
 func (t *training) gatherCursor(ctx context.Context) (sampler.Cursor, error) {
 	at := t.position
-	p, ok := handle.EngineOf(t.Data)
-	if !ok || !p.HasStreams() {
+	p, ok := seekerOf(t.Data)
+	if !ok || !hasStreams(t.Data) {
 		return at, nil
 	}
 	localCursor := p.Cursor(batch.Step{Epoch: at.Epoch, Index: at.Step - 1})

@@ -11,7 +11,6 @@ import (
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/files/disk"
-	"github.com/shardfeed/shardfeed/internal/handle"
 	"github.com/shardfeed/shardfeed/internal/rows/accumulation"
 	"github.com/shardfeed/shardfeed/pinned"
 	"github.com/shardfeed/shardfeed/sampler"
@@ -183,7 +182,7 @@ func (t *training) runSteps(ctx context.Context) error {
 		t.result.Training = time.Nanosecond // programs divide by it to compute their speed
 		return nil
 	}
-	if data, ok := handle.EngineOf(t.Data); ok {
+	if data, ok := seekerOf(t.Data); ok {
 		data.Seek(t.position.Epoch, t.position.Step)
 	}
 	batches := t.newBatchSource(t.plan(), t.Data, t.newFetchFunc(t.Data, nil))(ctx, t.position.Epoch, t.position.Step, t.Epochs)
@@ -273,7 +272,7 @@ func (t *training) afterStep(ctx context.Context, epoch int) error {
 	ended := t.position.Step == t.lengths.of(epoch)
 	if ended {
 		t.moveTo(epoch+1, 0)
-		if p, ok := handle.EngineOf(t.Data); ok && t.lengths.of(epoch) != t.lengths.later {
+		if p, ok := seekerOf(t.Data); ok && t.lengths.of(epoch) != t.lengths.later {
 			p.Seek(epoch+1, 0) // so that the pipeline's Steps includes the added files
 		}
 	}
