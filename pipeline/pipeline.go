@@ -17,6 +17,8 @@ var ErrClosed = engine.ErrClosed
 
 // Pipeline reads the batches of one rank (training process). Create one with [Open], [Dataset.Open] or [New]. It
 // is safe for concurrent use.
+//
+//lint:ignore U1000 only package handle uses the field, through its promoted method
 type Pipeline struct{ pipelineHandle }
 
 // pipelineHandle gives the embedded field an unexported name.

@@ -25,6 +25,8 @@ type Column struct {
 }
 
 // Table provides random access to the rows of a dataset in one or more shards. It is safe for concurrent use.
+//
+//lint:ignore U1000 only package handle uses the field, through its promoted method
 type Table struct{ tableHandle }
 
 // tableHandle gives the embedded field an unexported name.
