@@ -48,7 +48,7 @@ func (p *Pipeline) Close() error {
 func (p *Pipeline) plan() *samplingPlan { return p.current.Load() }
 
 // Plan implements pipeline.Pipeline.Plan.
-func (p *Pipeline) Plan() loader.Plan { return p.plan() }
+func (p *Pipeline) Plan() loader.Plan { return ownedPlan{p.plan(), p} }
 
 // Steps implements pipeline.Pipeline.Steps.
 func (p *Pipeline) Steps() int { return p.plan().forEpoch(int(p.epoch.Load())).steps }

@@ -119,9 +119,19 @@ func (s Stats) ImageAdvice() string {
 	return "store smaller images" + imaging.LibraryAdvice()
 }
 
+// ownedPlan is the result of [Pipeline.Plan]. It leads trainer/loop to the pipeline behind a user's type that forwards
+// the Plan method, but does not embed the Pipeline.
+type ownedPlan struct {
+	*samplingPlan
+	owner *Pipeline
+}
+
+// Engine returns the pipeline that the plan belongs to.
+func (p ownedPlan) Engine() handle.Engine { return p.owner }
+
 // trainer/loop finds these methods by type assertion.
 var (
 	_ handle.Pipeline = (*Pipeline)(nil)
 	_ handle.Engine   = (*Pipeline)(nil)
-	_ handle.Plan     = (*samplingPlan)(nil)
+	_ handle.Plan     = ownedPlan{}
 )

@@ -67,6 +67,7 @@ type Engine interface {
 type Plan interface {
 	SamplerAt(epoch int) sampler.Distributed
 	CursorAt(epoch, batchesDone int) sampler.Cursor
+	Engine() Engine
 }
 
 // A PipelineSlot holds the *engine.Pipeline of a pipeline.Pipeline.
@@ -85,12 +86,16 @@ func WithEngine[P pipelineHolder](public P, engine Engine) P {
 // MustEngine returns the engine that WithEngine has stored in public. E is *engine.Pipeline or [Engine].
 func MustEngine[E Engine](public pipelineHolder) E { return public.pipelineSlot().engine.(E) }
 
-// EngineOf returns the engine behind v, which may be a pipeline.Pipeline, a type that embeds one, or an engine
-// itself. It reports whether there is one.
+// EngineOf returns the engine behind v, which may be a pipeline.Pipeline, a type that embeds one or forwards
+// its methods, or an engine itself. It reports whether there is one.
 func EngineOf(v any) (Engine, bool) {
 	if holder, ok := v.(pipelineHolder); ok {
 		return holder.pipelineSlot().engine, true
 	}
-	engine, ok := v.(Engine)
-	return engine, ok
+	if p, ok := v.(Pipeline); ok {
+		if plan, ok := p.Plan().(Plan); ok {
+			return plan.Engine(), true
+		}
+	}
+	return nil, false
 }
