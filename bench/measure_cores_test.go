@@ -84,12 +84,13 @@ func TestMeasureAdvisesNumberOfCores(t *testing.T) {
 		cpu.burn(1, time.Millisecond)
 		return 0
 	})
-	stepTime := time.Millisecond / time.Duration(4*runtime.NumCPU())
+	cores := max(runtime.NumCPU(), runtime.GOMAXPROCS(0))
+	stepTime := time.Millisecond / time.Duration(4*cores)
 	r := mustMeasure(t, open, pipeline.Config{BatchSize: 1, Workers: 1}, bench.Options{Time: time.Second, StepTime: stepTime})
 	stats := r.Best.Stats
 	stats.Pace.Computing = 1 // on a busy machine, the workers may not appear to be CPU-bound
 	stats.Pace.Shortfall = stats.Pace.Wait
-	if _, advice := stats.Bottleneck(); r.Best.Cores < float64(2*runtime.NumCPU()) || !strings.Contains(advice, "idle cores and increase Config.Workers") {
+	if _, advice := stats.Bottleneck(); r.Best.Cores < float64(2*cores) || !strings.Contains(advice, "idle cores and increase Config.Workers") {
 		t.Errorf("Cores is %v, and the advice is %q; want about four times this machine's cores in both", r.Best.Cores, advice)
 	}
 }

@@ -105,7 +105,10 @@ func TestResumeOnCombinedSplitsRequiresFlag(t *testing.T) {
 	if _, stderr, status := runShardfeed(t, nil, append(args, "--split", "*")...); status != 0 {
 		t.Fatal(stderr)
 	}
-	if _, stderr, status := runShardfeed(t, nil, args...); status != 1 || !strings.Contains(stderr, `set --split to "*"`) {
+	if _, stderr, status := runShardfeed(t, nil, args...); status != 1 || !strings.Contains(stderr, "the data has changed") {
 		t.Errorf("status %d: %s", status, stderr)
+	}
+	if _, stderr, status := runShardfeed(t, nil, append(args, "--split", "*")...); status != 0 {
+		t.Errorf("with the same split, status %d: %s", status, stderr)
 	}
 }

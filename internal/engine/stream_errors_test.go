@@ -154,7 +154,7 @@ func TestStreamNoticesOtherTokens(t *testing.T) {
 		t.Fatalf("resuming failed: %v", err)
 	}
 	_, _, err := w.tryRun(1)
-	checkErrorContains(t, err, "pipeline_test.TestStreamNoticesOtherTokens", "has changed for the shuffle window")
+	checkErrorContains(t, err, "engine_test.TestStreamNoticesOtherTokens", "has changed for the shuffle window")
 }
 
 func TestStreamResumeDetectsChangedFileList(t *testing.T) {

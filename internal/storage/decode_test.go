@@ -227,6 +227,12 @@ func TestCacheEvictsAbandonedEntries(t *testing.T) {
 		if err := os.MkdirAll(filepath.Join(cache, name, "00000"), 0o777); err != nil {
 			t.Fatal(err)
 		}
+		if strings.HasPrefix(name, "csv-") {
+			const tag = "Signature: 8a477f597d28d172789f06886806bc55\n# shardfeed made this cache, and can make it again.\n"
+			if err := os.WriteFile(filepath.Join(cache, name, "CACHEDIR.TAG"), []byte(tag), 0o666); err != nil {
+				t.Fatal(err)
+			}
+		}
 		if name != "csv-00000000deadbeef" { // this entry is recent, as if another process were still writing it
 			if err := os.Chtimes(filepath.Join(cache, name), old, old); err != nil {
 				t.Fatal(err)

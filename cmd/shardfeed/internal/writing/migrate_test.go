@@ -2,7 +2,6 @@ package writing
 
 import (
 	"errors"
-	"maps"
 	"os"
 	"path/filepath"
 	"slices"
@@ -52,8 +51,16 @@ func TestEarlierJobWithOtherSettingsIsKept(t *testing.T) {
 		changed := partOfThree(0)
 		changed.Fingerprint = fingerprintWithSeed("2")
 		checkInputError(t, changed.runJob(t, p.out), "seed changed from 1 to 2")
-		if !maps.Equal(p.files(), before) {
-			t.Errorf("the files of %s have changed", p.out)
+		after := p.files()
+		for name, content := range before {
+			isLock := filepath.Base(name) == ".lock" // each holder writes to it
+			if now, ok := after[name]; !ok || now != content && !isLock {
+				t.Errorf("%s was changed or removed", name)
+			}
+			delete(after, name)
+		}
+		for name := range after {
+			t.Errorf("%s was added", name)
 		}
 	}
 }
