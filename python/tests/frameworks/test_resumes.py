@@ -17,6 +17,10 @@ def test_frameworks_resume_each_loader_in_any_import_order(launch, tmp_path, mon
     launch(tmp_path, "on_resumes.py", "accelerate", "transformers", "hydra", "trl", ranks=1)
 
 
+def test_grpo_resumes_with_the_same_prompts_in_second_epoch(launch, tmp_path):
+    launch(tmp_path, "on_grpo.py", "accelerate", "transformers", "trl", ranks=1)
+
+
 class UnsizedDataset(torch.utils.data.IterableDataset):
     def __iter__(self):
         return iter(range(7))
