@@ -147,7 +147,7 @@ def test_file_discovery_matches_hugging_face_datasets(seed, tmp_path, monkeypatc
 
 
 def test_state_saved_with_all_splits_rejects_default_split(tmp_path):
-    """Loading a state saved with split="*" into a Loader that reads fewer files raises an error with the fix."""
+    """Loading a state saved with split="*" into a Loader that reads fewer files raises an error."""
     for name in "train", "holdout":
         (tmp_path / f"{name}.jsonl").write_text('{"n": 1}\n' * 4)
     with warnings.catch_warnings():
@@ -156,6 +156,6 @@ def test_state_saved_with_all_splits_rejects_default_split(tmp_path):
     for _ in "cold", "warm":
         with (
             pytest.warns(UserWarning, match=r"not read \(1 .jsonl\)"),
-            pytest.raises(ValueError, match=r'set split to "\*"'),
+            pytest.raises(ValueError, match="number of files is 1 instead of 2"),
         ):
             Loader(tmp_path, batch_size=2, as_="numpy").load_state_dict(state)
