@@ -22,7 +22,7 @@ func parsePackages(t *testing.T, fset *token.FileSet) map[string][]*ast.File {
 		if err != nil || !strings.HasSuffix(name, ".go") || strings.HasSuffix(name, "_test.go") {
 			return err
 		}
-		file, err := parser.ParseFile(fset, name, nil, parser.SkipObjectResolution)
+		file, err := parser.ParseFile(fset, name, nil, parser.ParseComments)
 		dir := filepath.ToSlash(filepath.Dir(name))
 		packages[dir] = append(packages[dir], file)
 		return err
@@ -83,18 +83,20 @@ func TestFindGlobalState(t *testing.T) {
 	const header = `package p; import ("flag"; "os"; "sync"); var n = 1; var m = map[int]struct{ x []int }{}; `
 	for code, want := range map[string]int{
 		"func f() int { n := n; n++; return n + len(m[0].x) }": 0,
-		"func f() { n = 2 }":                         1,
-		"func f() { flag.Visit(func() { n++ }) }":    1,
-		"func f() { m[0].x[1] += 2 }":                1,
-		"func f() { delete(m, 0); clear(m) }":        2,
-		`func f() { flag.IntVar(&n, "n", 0, "") }`:   1,
-		"func f() { os.Stderr = nil }":               1,
-		"var mu sync.Mutex":                          1,
-		"func init() {}":                             1,
-		"func f() {}; func f() { n = 2 } // by tags": 1,
+		"func f() { n = 2 }":                                1,
+		"func f() { flag.Visit(func() { n++ }) }":           1,
+		"func f() { m[0].x[1] += 2 }":                       1,
+		"func f() { delete(m, 0); clear(m) }":               2,
+		`func f() { flag.IntVar(&n, "n", 0, "") }`:          1,
+		"func f() { os.Stderr = nil }":                      1,
+		"var mu sync.Mutex":                                 1,
+		"\n//go:embed a\nvar s string":                      0,
+		"\n//go:embed a\nvar s string; func f() { s = `` }": 1,
+		"func init() {}":                                    1,
+		"func f() {}; func f() { n = 2 } // by tags":        1,
 	} {
 		fset := token.NewFileSet()
-		file, err := parser.ParseFile(fset, "p.go", header+code, 0)
+		file, err := parser.ParseFile(fset, "p.go", header+code, parser.ParseComments)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -136,6 +138,8 @@ func findGlobalState(fset *token.FileSet, files []*ast.File) (found []token.Pos)
 			if n.Name.Name == "init" && n.Recv == nil {
 				found = append(found, n.Pos())
 			}
+		case *ast.GenDecl: // the compiler initializes a variable with an embedded file
+			return n.Doc == nil || !strings.HasPrefix(n.Doc.List[len(n.Doc.List)-1].Text, "//go:embed ")
 		case *ast.ValueSpec:
 			if n.Values == nil && isGlobal(info.Defs[n.Names[0]]) {
 				found = append(found, n.Pos())
