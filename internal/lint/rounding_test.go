@@ -23,7 +23,7 @@ var fused = flag.Bool("fused", false, "compile the module for arm64, and look fo
 // mayDiffer lists the directories whose floating-point results may depend on the architecture. They contain
 // measurements, charts, reports, synthetic data and model arithmetic.
 var mayDiffer = []string{
-	"bench", "cmd/shardfeed/internal/bench", "examples", "internal/waiting/pace", "trainer",
+	"bench", "internal/measuring", "examples", "internal/waiting/pace", "trainer",
 	"cmd/shardfeed/internal/bench", "cmd/shardfeed/internal/chart", "cmd/shardfeed/internal/sample", "cmd/shardfeed/internal/train",
 }
 
