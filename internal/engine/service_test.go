@@ -120,8 +120,13 @@ func TestOpenCostDoesNotGrowWithCacheEntries(t *testing.T) {
 			t.Fatal(err)
 		}
 		related := entries[0].Dir[:len(entries[0].Dir)-cachedir.SuffixDigits]
+		tag, err := os.ReadFile(entries[0].Dir + "/CACHEDIR.TAG") // marks a directory as an entry
+		if err != nil {
+			t.Fatal(err)
+		}
 		for i := range 1000 {
-			if err := os.Mkdir(fmt.Sprintf("%s%012x", related, i), 0o777); err != nil {
+			entry := fmt.Sprintf("%s%012x", related, i)
+			if err := errors.Join(os.Mkdir(entry, 0o777), os.WriteFile(entry+"/CACHEDIR.TAG", tag, 0o666)); err != nil {
 				t.Fatal(err)
 			}
 		}
