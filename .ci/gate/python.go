@@ -57,7 +57,7 @@ type limitedInput struct {
 var limitedInputs = []limitedInput{
 	{regexp.MustCompile(`^docs/guides/frameworks\.md$`), []string{".", "frameworks", "images", "manual"}},
 	{regexp.MustCompile(`^docs/`), []string{".", "frameworks", "manual"}},
-	{regexp.MustCompile(`^(internal/)?bench/`), append([]string{"gpu", "images"}, endToEndDirs...)},
+	{regexp.MustCompile(`^bench/`), append([]string{"gpu", "images"}, endToEndDirs...)},
 	// The Python loaders never run this code, although parts of it are linked into the executable that they start.
 	{regexp.MustCompile(`^(trainer|adapters|examples|release|\.github|cmd/shardfeed/internal/(bench|chart|launch|mnist|train))/`), endToEndDirs},
 }
