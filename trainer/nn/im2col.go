@@ -1,6 +1,7 @@
 package nn
 
 import (
+	"github.com/shardfeed/shardfeed/internal/base/intmath"
 	"github.com/shardfeed/shardfeed/trainer/nn/internal/gemm"
 	"github.com/shardfeed/shardfeed/trainer/nn/internal/simd"
 )
@@ -38,12 +39,12 @@ func (l *Conv2D) chunkSize() (samples, lines int) {
 func (l *Conv2D) chunksPerSample() int {
 	_, lines := l.chunkSize()
 	height, _ := l.Size()
-	return (height + lines - 1) / lines
+	return intmath.CeilDiv(height, lines)
 }
 
 func (l *Conv2D) numChunks() int {
 	samples, _ := l.chunkSize()
-	return (l.x.Rows + samples - 1) / samples * l.chunksPerSample()
+	return intmath.CeilDiv(l.x.Rows, samples) * l.chunksPerSample()
 }
 
 // chunk returns the i-th chunk of the current batch.

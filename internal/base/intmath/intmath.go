@@ -11,6 +11,9 @@ func CeilDiv(n, d int) int {
 	return n / d
 }
 
+// RoundUp returns the smallest multiple of unit that is at least n. unit must be positive.
+func RoundUp(n, unit int) int { return CeilDiv(n, unit) * unit }
+
 // Sum returns the sum of the numbers.
 func Sum(numbers []int) (sum int) {
 	for _, n := range numbers {

@@ -27,3 +27,11 @@ func TestSum(t *testing.T) {
 		t.Errorf("got %d and %d, want 0 and 7", empty, some)
 	}
 }
+
+func TestRoundUp(t *testing.T) {
+	for n, want := range []int{0, 3, 3, 3, 6} {
+		if got := RoundUp(n, 3); got != want {
+			t.Errorf("RoundUp(%d, 3) = %d, want %d", n, got, want)
+		}
+	}
+}

@@ -1,6 +1,9 @@
 package gemm
 
-import "github.com/shardfeed/shardfeed/trainer/nn/internal/simd"
+import (
+	"github.com/shardfeed/shardfeed/internal/base/intmath"
+	"github.com/shardfeed/shardfeed/trainer/nn/internal/simd"
+)
 
 // This file multiplies matrices in blocks that fit in the CPU caches, in the manner of GotoBLAS. It copies ("packs")
 // a block of b into panels, which are contiguous and as wide as a kernel's tile. The panels stay in the L2 cache,
@@ -54,15 +57,15 @@ func (g *blockedGemm) Multiply(p Product) {
 	// Prefer to divide the columns among the threads, because blocks that share columns each have to pack them.
 	threads := g.runner.threadsFor(&p)
 	g.blockCols = partSize(p.N, numColumnBlocks(&p, threads), g.kernel.cols)
-	blocksAcross := ceilDiv(p.N, g.blockCols)
-	g.blockRows = partSize(p.M, ceilDiv(threads, blocksAcross), g.kernel.rows)
-	g.runner.run(p, blocksAcross*ceilDiv(p.M, g.blockRows), g.task)
+	blocksAcross := intmath.CeilDiv(p.N, g.blockCols)
+	g.blockRows = partSize(p.M, intmath.CeilDiv(threads, blocksAcross), g.kernel.rows)
+	g.runner.run(p, blocksAcross*intmath.CeilDiv(p.M, g.blockRows), g.task)
 }
 
 // numColumnBlocks returns the number of blocks into which to divide the columns of p's result. It is a multiple of
 // threads.
 func numColumnBlocks(p *Product, threads int) int {
-	numBlocks := roundUp(ceilDiv(p.N, maxBlockCols), threads)
+	numBlocks := intmath.RoundUp(intmath.CeilDiv(p.N, maxBlockCols), threads)
 	// With many small blocks, the threads finish together even if one starts late. But every block reads all of a,
 	// which is cheap only if a stays in the L2 cache and needs no transposing.
 	const smallBlocksPerThread, maxCachedValues = 8, 128 << 10
@@ -76,7 +79,7 @@ func numColumnBlocks(p *Product, threads int) int {
 // computeBlock computes the block of c with the given index, counting in row-major order.
 func (g *blockedGemm) computeBlock(p *Product, index, thread int) {
 	w := &g.workspaces[thread]
-	blocksAcross := ceilDiv(p.N, g.blockCols)
+	blocksAcross := intmath.CeilDiv(p.N, g.blockCols)
 	top, left := index/blocksAcross*g.blockRows, index%blocksAcross*g.blockCols
 	bottom, cols := min(top+g.blockRows, p.M), min(g.blockCols, p.N-left)
 	if isSingleRow(p) {
@@ -98,14 +101,14 @@ func (g *blockedGemm) computeBlock(p *Product, index, thread int) {
 // depthStep returns the size of the nearly equal parts into which a sum of k products is divided.
 func depthStep(k int) int {
 	const valuesPerCacheLine = 16
-	return partSize(k, ceilDiv(k, maxDepth), valuesPerCacheLine)
+	return partSize(k, intmath.CeilDiv(k, maxDepth), valuesPerCacheLine)
 }
 
 // packPanels copies the depth×cols block of b that starts at (top, left) into w.panels. It pads the last panel with
 // zeros, because stale values could be subnormal, which would slow down the kernel.
 func (g *blockedGemm) packPanels(w *workspace, p *Product, top, left, depth, cols int) {
 	width := g.kernel.cols
-	w.panels = Grow(w.panels, depth*roundUp(cols, width))
+	w.panels = Grow(w.panels, depth*intmath.RoundUp(cols, width))
 	panel := func(col int) simd.Strided { return simd.Strided{Data: w.panels[col*depth:], Stride: width} }
 	clear(panel(cols - cols%width).Data)
 	if p.Layout == NT {
@@ -173,8 +176,4 @@ func (w *workspace) padRows(a simd.Strided, rows, paddedRows, depth int) simd.St
 }
 
 // partSize returns the smallest multiple of unit that divides n into at most the given number of parts.
-func partSize(n, parts, unit int) int { return roundUp(ceilDiv(n, parts), unit) }
-
-func roundUp(n, unit int) int { return ceilDiv(n, unit) * unit }
-
-func ceilDiv(n, d int) int { return (n + d - 1) / d }
+func partSize(n, parts, unit int) int { return intmath.RoundUp(intmath.CeilDiv(n, parts), unit) }

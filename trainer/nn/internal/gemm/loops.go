@@ -1,5 +1,7 @@
 package gemm
 
+import "github.com/shardfeed/shardfeed/internal/base/intmath"
+
 func newGoEngine() *Engine {
 	threads := 1
 	return &Engine{"go", func() Multiplier { return goGemm{newTaskRunner(threads)} }, func(n int) { threads = n }}
@@ -14,7 +16,7 @@ func (g goGemm) Multiply(p Product) {
 	}
 	switch p.Layout {
 	case NT:
-		g.run(p, ceilDiv(p.N, 4), goNT)
+		g.run(p, intmath.CeilDiv(p.N, 4), goNT)
 	case NN:
 		g.run(p, p.M, goNN)
 	case TN:

@@ -1,5 +1,7 @@
 package gemm
 
+import "github.com/shardfeed/shardfeed/internal/base/intmath"
+
 // A Team runs tasks that each compute many matrix products, with one Multiplier for each thread. That suits products
 // that are too small to divide among threads. A Team is not safe for concurrent use.
 type Team struct {
@@ -61,7 +63,7 @@ func (g *panelGemm) Multiply(p Product) {
 	if p.Layout == TN {
 		aStride, aStep = 1, p.M
 	}
-	rows := roundUp(p.M, g.rows)
+	rows := intmath.RoundUp(p.M, g.rows)
 	_, _, _ = p.C[rows*g.cols-1], p.A[(rows-1)*aStride+(p.K-1)*aStep], p.B[p.K*g.cols-1]
 	for row := 0; row < rows; row += g.rows {
 		g.assembly(&p.C[row*g.cols], &p.A[row*aStride], &p.B[0], g.cols, aStride, aStep, p.K, p.Mode == Accumulate)

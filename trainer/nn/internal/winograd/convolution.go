@@ -1,6 +1,7 @@
 package winograd
 
 import (
+	"github.com/shardfeed/shardfeed/internal/base/intmath"
 	"github.com/shardfeed/shardfeed/trainer/nn/internal/gemm"
 	"github.com/shardfeed/shardfeed/trainer/nn/internal/simd"
 )
@@ -21,8 +22,8 @@ func (c *convolution) run(team *gemm.Team) {
 	}
 	// Prefer to give each thread its own chunks, because threads that share a chunk each have to transform it.
 	threads := team.ThreadsFor(tiles.work(c.src.channels, c.dst.channels))
-	numGroups := min(ceilDiv(threads, tiles.numChunks()), ceilDiv(c.dst.channels, team.TileCols))
-	numChunks := min(roundUp(tiles.numChunks(), ceilDiv(threads, numGroups)), tiles.rows())
+	numGroups := min(intmath.CeilDiv(threads, tiles.numChunks()), intmath.CeilDiv(c.dst.channels, team.TileCols))
+	numChunks := min(intmath.RoundUp(tiles.numChunks(), intmath.CeilDiv(threads, numGroups)), tiles.rows())
 	team.Run(threads, numChunks*numGroups, func(i, _ int, m gemm.Multiplier) {
 		c.compute(team, m, tiles.chunk(numChunks, i/numGroups), part(c.dst.channels, team.TileCols, numGroups, i%numGroups))
 	})
@@ -32,8 +33,8 @@ func (c *convolution) run(team *gemm.Team) {
 func (c *convolution) compute(team *gemm.Team, m gemm.Multiplier, tiles chunk, channels span) {
 	w := workspaces.Get().(*workspace)
 	defer workspaces.Put(w)
-	allIn, numBlocks := span{0, c.src.channels}, ceilDiv(c.src.channels, blockChannels)
-	rows := roundUp(tiles.numTiles(), team.TileRows)
+	allIn, numBlocks := span{0, c.src.channels}, intmath.CeilDiv(c.src.channels, blockChannels)
+	rows := intmath.RoundUp(tiles.numTiles(), team.TileRows)
 	allIn.blocks(blockChannels, func(block int, in span) {
 		w.imagesToPlanes(inputTransform, w.inputPlanes(block, numBlocks, rows, in), c.src, tiles, in, c.padding)
 	})

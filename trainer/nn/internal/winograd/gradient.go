@@ -1,6 +1,7 @@
 package winograd
 
 import (
+	"github.com/shardfeed/shardfeed/internal/base/intmath"
 	"github.com/shardfeed/shardfeed/trainer/nn/internal/gemm"
 	"github.com/shardfeed/shardfeed/trainer/nn/internal/simd"
 )
@@ -17,8 +18,8 @@ func (g *weightGradient) run(team *gemm.Team) {
 	const minInChannels = 32 // each thread transforms dy again, which is not worthwhile for fewer
 	tiles, in, out := g.dy.tiles(), g.x.channels, g.dy.channels
 	threads := team.ThreadsFor(tiles.work(in, out))
-	outGroups := min(threads, ceilDiv(out, team.TileCols))
-	inGroups := min(threads/outGroups, ceilDiv(in, minInChannels))
+	outGroups := min(threads, intmath.CeilDiv(out, team.TileCols))
+	inGroups := min(threads/outGroups, intmath.CeilDiv(in, minInChannels))
 	team.Run(threads, inGroups*outGroups, func(i, _ int, m gemm.Multiplier) {
 		ins, outs := part(in, minInChannels, inGroups, i/outGroups), part(out, team.TileCols, outGroups, i%outGroups)
 		for j := range tiles.numChunks() {
@@ -31,13 +32,13 @@ func (g *weightGradient) run(team *gemm.Team) {
 func (g *weightGradient) add(team *gemm.Team, m gemm.Multiplier, tiles chunk, ins, outs span) {
 	w := workspaces.Get().(*workspace)
 	defer workspaces.Put(w)
-	numBlocks := ceilDiv(ins.len(), blockChannels)
+	numBlocks := intmath.CeilDiv(ins.len(), blockChannels)
 	rows := tiles.numTiles() + 1 // the matrix kernel may read a few values past the last tile
 	ins.blocks(blockChannels, func(block int, in span) {
 		w.imagesToPlanes(inputTransform, w.inputPlanes(block, numBlocks, rows, in), g.x, tiles, in, g.padding)
 	})
 	outputs := newPlanes(&w.outputs, rows, team.TileCols)
-	weights := newPlanes(&w.weights, roundUp(blockChannels, team.TileRows), team.TileCols)
+	weights := newPlanes(&w.weights, intmath.RoundUp(blockChannels, team.TileRows), team.TileCols)
 	outs.blocks(team.TileCols, func(_ int, out span) {
 		w.imagesToPlanes(outputGradientTransform, outputs, g.dy, tiles, out, 0)
 		ins.blocks(blockChannels, func(block int, in span) {

@@ -1,6 +1,7 @@
 package winograd
 
 import (
+	"github.com/shardfeed/shardfeed/internal/base/intmath"
 	"github.com/shardfeed/shardfeed/trainer/nn/internal/gemm"
 	"github.com/shardfeed/shardfeed/trainer/nn/internal/simd"
 )
@@ -24,13 +25,13 @@ func (m images) from(sample, channel, line int) simd.Strided {
 type tiling struct{ samples, down, across int }
 
 func (m images) tiles() tiling {
-	return tiling{len(m.data) / max(1, m.channels*m.area()), ceilDiv(m.height, tileSide), ceilDiv(m.width, tileSide)}
+	return tiling{len(m.data) / max(1, m.channels*m.area()), intmath.CeilDiv(m.height, tileSide), intmath.CeilDiv(m.width, tileSide)}
 }
 
 func (t tiling) rows() int { return t.samples * t.down }
 
 // numChunks returns the least number of parts into which the rows of tiles must be divided.
-func (t tiling) numChunks() int { return ceilDiv(t.rows(), max(1, maxChunkTiles/t.across)) }
+func (t tiling) numChunks() int { return intmath.CeilDiv(t.rows(), max(1, maxChunkTiles/t.across)) }
 
 // work returns the number of multiplications in the matrix products of a convolution.
 func (t tiling) work(in, out int) int64 {

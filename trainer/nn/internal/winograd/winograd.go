@@ -10,7 +10,10 @@
 // depend on the other samples. A NaN or an infinity can turn a whole tile into NaN.
 package winograd
 
-import "github.com/shardfeed/shardfeed/trainer/nn/internal/gemm"
+import (
+	"github.com/shardfeed/shardfeed/internal/base/intmath"
+	"github.com/shardfeed/shardfeed/trainer/nn/internal/gemm"
+)
 
 const (
 	kernelSide = 3
@@ -100,19 +103,15 @@ func (s span) len() int { return s.to - s.from }
 
 // blocks calls f for consecutive parts of s that have the given size. The last one may be smaller.
 func (s span) blocks(size int, f func(index int, block span)) {
-	for i := range ceilDiv(s.len(), size) {
+	for i := range intmath.CeilDiv(s.len(), size) {
 		f(i, span{s.from + i*size, min(s.from+(i+1)*size, s.to)})
 	}
 }
 
 // part returns one of numParts nearly equal parts of [0, n), which start at multiples of unit. No part is empty if
-// numParts is at most ceilDiv(n, unit).
+// numParts is at most intmath.CeilDiv(n, unit).
 func part(n, unit, numParts, index int) span {
-	units := ceilDiv(n, unit)
+	units := intmath.CeilDiv(n, unit)
 	start := func(i int) int { return min(n, (i*(units/numParts)+min(i, units%numParts))*unit) }
 	return span{start(index), start(index + 1)}
 }
-
-func roundUp(n, unit int) int { return ceilDiv(n, unit) * unit }
-
-func ceilDiv(n, d int) int { return (n + d - 1) / d }

@@ -3,6 +3,7 @@ package winograd
 import (
 	"sync"
 
+	"github.com/shardfeed/shardfeed/internal/base/intmath"
 	"github.com/shardfeed/shardfeed/trainer/nn/internal/gemm"
 )
 
@@ -29,7 +30,7 @@ func planeStride(rows, cols int) int { return unaliased(rows * cols) }
 // unaliased rounds n up to an odd number of cache lines, so that rows with this stride use different cache sets.
 func unaliased(n int) int {
 	const valuesPerCacheLine = 16
-	return (ceilDiv(n, valuesPerCacheLine) | 1) * valuesPerCacheLine
+	return (intmath.CeilDiv(n, valuesPerCacheLine) | 1) * valuesPerCacheLine
 }
 
 // newPlanes returns planes of the given size in buf, which it grows if necessary.
@@ -52,5 +53,5 @@ func (p planes) patchLine(line, row int) matrices {
 func (w *workspace) inputPlanes(index, numBlocks, rows int, channels span) planes {
 	stride := planeStride(rows, blockChannels)
 	w.inputs = gemm.Grow(w.inputs, numBlocks*numPlanes*stride)
-	return planes{w.inputs[index*numPlanes*stride:], roundUp(channels.len(), vectorLen), stride}
+	return planes{w.inputs[index*numPlanes*stride:], intmath.RoundUp(channels.len(), vectorLen), stride}
 }
