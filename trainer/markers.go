@@ -24,6 +24,15 @@ const halfHashBits = modelstate.HashBits / 2
 
 func init() {
 	modelstate.Of = func(param any) *modelstate.Param { return &param.(*Param).state }
+	modelstate.MarkImported = func(tensors any) {
+		all := tensors.([]Tensor)
+		if slices.ContainsFunc(all, func(t Tensor) bool { return strings.HasPrefix(t.Name, optimizerPrefix) }) {
+			return // only DDP.Save writes these
+		}
+		for i := range all {
+			all[i].isImported = true
+		}
+	}
 }
 
 // markerTensors returns the markers for a checkpoint of d's current state.
@@ -84,7 +93,8 @@ func (m markers) uint8Input(p *Param) modelstate.Uint8Input {
 // v0.13.0, and keeps that release's behavior. The exception is an untrained model, which has no markers yet.
 func (d *DDP[B]) restoreMarkers(m markers, updates int, isUntrained bool) {
 	for _, p := range d.params {
-		if input := m.uint8Input(p); input == modelstate.Booleans || !isUntrained {
+		isStillImported := updates == 0 && p.state.Uint8 == modelstate.Imported
+		if input := m.uint8Input(p); input == modelstate.Booleans || !isUntrained && !isStillImported {
 			p.state.Uint8 = input
 		}
 	}

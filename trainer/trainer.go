@@ -260,4 +260,6 @@ type Tensor struct {
 	Name  string
 	Shape []int
 	Data  []float32
+
+	isImported bool // whether the tensor is from a file that another program may have written
 }

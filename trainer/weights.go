@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/shardfeed/shardfeed/trainer/internal/gpupanic"
+	"github.com/shardfeed/shardfeed/trainer/internal/modelstate"
 )
 
 // Load copies tensors into a model's parameters, like PyTorch's load_state_dict. Get
@@ -23,7 +24,8 @@ import (
 func Load[B any](m Model[B], tensors []Tensor, except ...string) error {
 	params := m.Params()
 	tensors, markers := splitMarkers(tensors)
-	given, err := matchWeights(params, stripCompilePrefix(tensors, params), except)
+	tensors = stripCompilePrefix(tensors, params)
+	given, err := matchWeights(params, tensors, except)
 	if err != nil {
 		return err
 	}
@@ -39,6 +41,9 @@ func Load[B any](m Model[B], tensors []Tensor, except ...string) error {
 	for p := range given {
 		p.isLoaded = true
 		p.state.Uint8 = markers.uint8Input(p)
+		if slices.ContainsFunc(tensors, func(t Tensor) bool { return t.isImported && t.Name == p.Name }) {
+			p.state.Uint8 = modelstate.Imported
+		}
 	}
 	for _, p := range unallocated {
 		if !p.isLoaded && !isOptional(p) {

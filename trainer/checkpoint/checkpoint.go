@@ -38,6 +38,7 @@ import (
 
 	"github.com/shardfeed/shardfeed/internal/base/fault"
 	"github.com/shardfeed/shardfeed/trainer"
+	"github.com/shardfeed/shardfeed/trainer/internal/modelstate"
 )
 
 // Checkpoint is the state of a run after a step.
@@ -116,6 +117,11 @@ func ReadFile(name string) ([]trainer.Tensor, error) {
 	tensors, err := readModel(name, readTensors)
 	if err != nil {
 		return nil, fmt.Errorf("checkpoint: %w", err)
+	}
+	// A failed Stat is harmless: the tensors then count as imported, which can cause an error but no wrong result.
+	_, err = os.Stat(filepath.Join(filepath.Dir(name), stateFileName))
+	if isCheckpoint := err == nil && filepath.Base(name) == modelFileName; !isCheckpoint {
+		modelstate.MarkImported(tensors)
 	}
 	return tensors, nil
 }

@@ -128,7 +128,13 @@ func hostColumn(b *batch.Batch, name, option string) (batch.Column, error) {
 // run performs a forward pass on the given column of b, and returns the outputs for each row that is not padding.
 func (m *runner) run(ctx context.Context, net []Layer, b *batch.Batch, column batch.Column, train bool) (Matrix, error) {
 	state := modelstate.OfModel(m.params.list)
-	m.isScaled = column.Type == batch.Uint8 && m.scaling.IsScaled(state, b, column.Name, train)
+	m.isScaled = false
+	if column.Type == batch.Uint8 {
+		var err error
+		if m.isScaled, err = m.scaling.IsScaled(state, b, column.Name, train); err != nil {
+			return Matrix{}, fmt.Errorf("nn: %w", err)
+		}
+	}
 	x, err := m.inputMatrix(b, column)
 	if err != nil {
 		return Matrix{}, err

@@ -281,7 +281,7 @@ func (n *network) inputMatrix(b *batch.Batch, c column) matrix {
 	case !columns.IsDenseNumeric(c.Field):
 		n.fail(fmt.Errorf("gpu: invalid image column %v: must have a fixed shape and an integer, float32 or float64 type",
 			c.Field))
-	case c.Type == batch.Uint8 && n.scaling.IsScaled(modelstate.OfModel(n.params), b, c.Name, n.Train):
+	case c.Type == batch.Uint8 && n.isScaled(b, c):
 		x = n.allocMatrix(&n.pixels, x.rows, x.cols)
 		n.launch("pixels", x.len(), x.addr, c.addr)
 	case c.Type != batch.Float32:
@@ -289,6 +289,15 @@ func (n *network) inputMatrix(b *batch.Batch, c column) matrix {
 		n.convertOnHost(x, c)
 	}
 	return x
+}
+
+// isScaled reports whether the uint8 column c of b is divided by 255.
+func (n *network) isScaled(b *batch.Batch, c column) bool {
+	isScaled, err := n.scaling.IsScaled(modelstate.OfModel(n.params), b, c.Name, n.Train)
+	if err != nil {
+		n.fail(fmt.Errorf("gpu: %w", err))
+	}
+	return isScaled
 }
 
 // convertOnHost converts column c to float32 and stores it in x. The conversion runs on the CPU, so it blocks until

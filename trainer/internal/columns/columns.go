@@ -51,15 +51,24 @@ func RejectNulls[T int | float64](b *batch.Batch, name string, values []T, width
 	return nil
 }
 
+const conversionAdvice = "convert the column c to float32, for example in pipeline.Config.Transform: " +
+	"batch.Values(c.Name, batch.Append([]float32{}, c), c.Shape...)"
+
 // Uint8Scaling decides whether a model divides its uint8 input by 255.
 type Uint8Scaling struct{ warned bool }
 
 // IsScaled reports whether the named uint8 column of b is divided by 255. Pixels are, and booleans are not. The first
-// training pass records the choice in model, because the weights depend on it from then on.
-func (s *Uint8Scaling) IsScaled(model *modelstate.Param, b *batch.Batch, name string, train bool) bool {
+// training pass records the choice in model, because the weights depend on it from then on. Booleans are an error for
+// imported weights, because nothing tells which value those expect.
+func (s *Uint8Scaling) IsScaled(model *modelstate.Param, b *batch.Batch, name string, train bool) (bool, error) {
 	hasBooleans := b.Kinds[name] == "bool" || b.Layout.IsBool(name) || slices.Contains(b.Traits.Booleans, name)
 	input := model.Uint8
-	if input == modelstate.Undecided {
+	if input == modelstate.Imported && hasBooleans {
+		return false, fmt.Errorf("input column %q contains booleans, but the imported weights do not record whether true is 1, "+
+			"as in PyTorch, or 1/255, as in shardfeed before v0.13.0; for 1, "+conversionAdvice+
+			"; for 1/255, read the original checkpoint with checkpoint.Load, or also divide the values by 255", name)
+	}
+	if input == modelstate.Undecided || input == modelstate.Imported {
 		input = modelstate.Scaled
 		if hasBooleans {
 			input = modelstate.Booleans
@@ -71,8 +80,7 @@ func (s *Uint8Scaling) IsScaled(model *modelstate.Param, b *batch.Batch, name st
 	if input == modelstate.Scaled && hasBooleans && !s.warned {
 		s.warned = true
 		slog.Warn("nn: the input column contains booleans, and true becomes 1/255, as the checkpoints of releases before v0.13.0 expect; "+
-			"if the weights expect 1, convert the column c to float32, for example in pipeline.Config.Transform: "+
-			"batch.Values(c.Name, batch.Append([]float32{}, c), c.Shape...)", "column", name)
+			"if the weights expect 1, "+conversionAdvice, "column", name)
 	}
-	return input == modelstate.Scaled
+	return input == modelstate.Scaled, nil
 }

@@ -15,6 +15,10 @@ type Param struct {
 // Of returns the state of a *trainer.Param. Package trainer sets this variable, which avoids an import cycle.
 var Of func(param any) *Param
 
+// MarkImported records in a []trainer.Tensor that another program may have written it, unless it contains optimizer
+// state. Package trainer sets this variable.
+var MarkImported func(tensors any)
+
 // OfModel returns the state of the first of a model's parameters. A model without parameters keeps no state.
 func OfModel[P any](params []*P) *Param {
 	if len(params) == 0 {
@@ -31,4 +35,5 @@ const (
 	Undecided Uint8Input = iota // the weights were not trained on such a column
 	Scaled                      // divided by 255, as pixels are; releases before v0.13.0 also divided booleans
 	Booleans                    // 0 and 1
+	Imported                    // unknown for booleans: the weights may be from PyTorch, or from an earlier release
 )
