@@ -111,9 +111,57 @@ func TestResumeWithTinyWeight(t *testing.T) {
 func TestOrderChangesOnlyIfShareWasMissed(t *testing.T) {
 	sources := sourcesOfIDs(t, 2, false)
 	for weight, wantChange := range map[float64]bool{1.52e-5: false, 1.5e-5: true} {
-		p := openDataset(t, engine.Mix(sources, []float64{1, weight}, 800), engine.Config{GlobalBatch: 8})
+		p := openDataset(t, engine.Mix(sources, []float64{1, weight}, 1<<16), engine.Config{GlobalBatch: 8})
 		if _, _, err := p.Resume(withoutFingerprint(p.Cursor(batch.Step{}))); (err != nil) != wantChange {
 			t.Errorf("weight %v: Resume = %v, want an error: %t", weight, err, wantChange)
+		}
+	}
+}
+
+// An epoch of these mixtures is too short for one row of the last source, whose weight needs no finer fraction.
+func TestSourceWithLessThanOneRowPerEpochGetsItsShare(t *testing.T) {
+	sources := sourcesOfIDs(t, 3, false)
+	for name, c := range map[string]struct {
+		mixture engine.Dataset
+		want    float64 // the rows of the last source in 400,000
+	}{
+		"tiny weight": {engine.Mix(sources, []float64{0.7, 0.3, 2e-5}, 20_000), 8},
+		"short epoch": {engine.Mix(sources, []float64{0.5, 0.4998, 0.0002}, 2000), 80},
+		"nested":      {engine.Mix([]engine.Dataset{sources[0], engine.Mix(sources[1:], []float64{99, 1}, 10)}, []float64{1, 1}, 20_000), 2000},
+	} {
+		for _, order := range []string{"shuffled", "sequential", "streaming"} {
+			ids, _ := readIDsFrom(t, openDataset(t, c.mixture, engine.Config{GlobalBatch: 2000, Order: order}), sampler.Cursor{}, 200)
+			drawn := len(slices.DeleteFunc(ids, func(id int64) bool { return id < 2000 }))
+			if math.Abs(float64(drawn)-c.want) > 1+c.want/100 {
+				t.Errorf("%s, order %s: the last source gave %d rows, want %v", name, order, drawn, c.want)
+			}
+		}
+	}
+}
+
+// A released state needs AllowChanges only if its order missed the share.
+func TestResumeWithLessThanOneRowPerEpoch(t *testing.T) {
+	sources := sourcesOfIDs(t, 3, false)
+	mixture := engine.Mix(sources, []float64{50, 49, 1}, 16)
+	for name, c := range map[string]struct {
+		data        engine.Dataset
+		order       string
+		isCorrected bool
+	}{
+		"shuffled":          {mixture, "shuffled", true},
+		"streaming":         {mixture, "streaming", false},
+		"fixed draw":        {mixture.Select([]int{0, 1, 2, 3, 4, 5, 6, 7}), "shuffled", false},
+		"one row per epoch": {engine.Mix(sources, []float64{8, 7, 1}, 16), "shuffled", false},
+	} {
+		cfg := engine.Config{GlobalBatch: 8, Order: c.order}
+		all, _ := readIDsFrom(t, openDataset(t, c.data, cfg), sampler.Cursor{}, 43)
+		_, saved := readIDsFrom(t, openDataset(t, c.data, cfg), sampler.Cursor{}, 3)
+		if rest, _ := readIDsFrom(t, openDataset(t, c.data, cfg), saved, 40); !slices.Equal(rest, all[24:]) {
+			t.Errorf("%s: the resumed run reads %v, want %v", name, rest, all[24:])
+		}
+		_, _, err := openDataset(t, c.data, cfg).Resume(withoutFingerprint(saved))
+		if (err != nil) != c.isCorrected || err != nil && !strings.Contains(err.Error(), "now gets its share") {
+			t.Errorf("%s: Resume = %v, want an error about the corrected share: %t", name, err, c.isCorrected)
 		}
 	}
 }

@@ -172,6 +172,7 @@ func (p *Pipeline) initLoader() (err error) {
 	if err := p.checkDropBad(); err != nil {
 		return err
 	}
+	p.set.ShareAcrossEpochs(p.cfg.orderName() == "streaming")
 	if p.initialPlan, err = newSamplingPlan(p.cfg, p.set); err != nil {
 		return err
 	}

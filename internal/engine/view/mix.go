@@ -120,6 +120,27 @@ func (s *Set) setShares(shares []float64) error {
 	return nil
 }
 
+// ShareAcrossEpochs corrects the mixtures that s draws from anew in each epoch, if an epoch is too short for one row of
+// a source. Every epoch would otherwise round that source's share the same way, to no row or to one. isStreaming says
+// whether the sampling order is a streaming one, which needs no correction. Fixed draws keep their rows.
+func (s *Set) ShareAcrossEpochs(isStreaming bool) {
+	if !s.isWeightedOrMixed() && !s.hasStreams {
+		return
+	}
+	for _, child := range s.sampledChildren() {
+		child.ShareAcrossEpochs(isStreaming)
+	}
+	if s.weights == nil || s.hasStreams {
+		return
+	}
+	if isStreaming && slices.ContainsFunc(s.OrderedSets(), func(o OrderedSet) bool { return o.Share > 0 }) {
+		return
+	}
+	if missesRareSource(s.weights, s.epochLength) {
+		s.weights, s.hasFineWeights = withoutRounds(s.weights), true
+	}
+}
+
 // rebuildMixture mixes the sources of s again after they have been packed or bucketed; grouped holds the new sources.
 // It adjusts the weights and the epoch length so that each source still contributes the same fraction of the documents.
 //

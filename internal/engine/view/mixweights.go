@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/shardfeed/shardfeed/internal/base/intmath"
+	"github.com/shardfeed/shardfeed/internal/rows/ordering"
 )
 
 // This file contains the arithmetic for the weights of a mixture. Shares are weights that add up to 1.
@@ -75,6 +76,35 @@ func fineWeights(shares []float64) []int {
 		weights[i] = int(math.Round(share * fineScale))
 	}
 	return weights
+}
+
+// missesRareSource reports whether a source's share is less than one of an epoch's length samples, and the sampler
+// misses that share by more than 1%.
+func missesRareSource(weights []int, length int) bool {
+	weights = slices.DeleteFunc(slices.Clone(weights), func(weight int) bool { return weight == 0 })
+	mix, err := ordering.NewMix(length, weights)
+	if err != nil || !mix.HasRounds() { // building the order reports the error
+		return false
+	}
+	sum := float64(intmath.Sum(weights))
+	for i, weight := range weights {
+		want := float64(weight) * float64(length) / sum
+		if want < 1 && math.Abs(float64(mix.SamplesPerEpoch(i))-want) > want/100 {
+			return true
+		}
+	}
+	return false
+}
+
+// withoutRounds returns weights with almost the same ratios, whose sum exceeds ordering.MaxRoundWeights even after
+// dividing by their greatest common divisor. The sampler then continues its pattern from one epoch to the next.
+func withoutRounds(weights []int) []int {
+	scaled := make([]int, len(weights))
+	for i, weight := range weights {
+		scaled[i] = weight * ordering.MaxRoundWeights
+	}
+	scaled[slices.Index(weights, slices.Max(weights))]++
+	return scaled
 }
 
 // integerWeights converts shares, which sum to 1, to small integers with approximately the same ratios. For example,

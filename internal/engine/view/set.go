@@ -52,7 +52,7 @@ type Set struct {
 	// These fields are set only for a mixture.
 	shares          []float64 // the fraction of samples drawn from each child
 	weights         []int     // the shares as whole numbers
-	hasFineWeights  bool      // see mixtureWeights
+	hasFineWeights  bool      // see mixtureWeights and ShareAcrossEpochs
 	names           []string  // the name of each child, or nil
 	requestedLength int       // the epoch length that was passed to Mix, which may be 0
 

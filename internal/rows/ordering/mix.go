@@ -8,9 +8,9 @@ import (
 const (
 	// MaxWeights limits the sum of the weights in a mixture, so that a weight can be multiplied by a number of rows.
 	MaxWeights = min(1<<37, math.MaxInt)
-	// maxRoundWeights is the largest sum of weights for which an epoch is divided into rounds. The time and memory
+	// MaxRoundWeights is the largest sum of weights for which an epoch is divided into rounds. The time and memory
 	// that a round takes grow with the sum.
-	maxRoundWeights = 1 << 16
+	MaxRoundWeights = 1 << 16
 )
 
 // MaxAbsPos limits absolute positions (epoch*length + position), so that arithmetic on them cannot overflow an int. It

@@ -57,7 +57,7 @@ func (o *Mix) reduceWeights() error {
 }
 
 // HasRounds reports whether the weights are small enough to divide an epoch into rounds.
-func (o *Mix) HasRounds() bool { return o.totalWeight <= maxRoundWeights }
+func (o *Mix) HasRounds() bool { return o.totalWeight <= MaxRoundWeights }
 
 func (o *Mix) fullRounds() int   { return o.length / o.roundLen }
 func (o *Mix) lastRoundLen() int { return o.length % o.roundLen }
