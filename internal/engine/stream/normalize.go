@@ -5,6 +5,7 @@ import (
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/base/fault"
+	"github.com/shardfeed/shardfeed/internal/engine/keep"
 	"github.com/shardfeed/shardfeed/internal/storage"
 )
 
@@ -113,6 +114,9 @@ func (s *Stream) columnMismatchError(output *transformOutput) error {
 // reportDroppedColumns calls Packing.OnOmittedColumn for each array column in output that sequence packing discards,
 // except those for which skip returns true.
 func (s *Stream) reportDroppedColumns(output *transformOutput, skip func(column string) bool) error {
+	if err := s.checkTokenTypesPacked(output); err != nil {
+		return err
+	}
 	dropped := slices.Clone(output.omittedColumns) // the transform has already dropped these
 	for _, c := range output.columns {
 		isPacked := slices.ContainsFunc(s.columns, func(packed storage.Column) bool { return packed.Name == c.Name })
@@ -124,6 +128,31 @@ func (s *Stream) reportDroppedColumns(output *transformOutput, skip func(column 
 	for _, name := range slices.DeleteFunc(dropped, skip) {
 		if err := s.packing.OnOmittedColumn(name); err != nil {
 			return err
+		}
+	}
+	return nil
+}
+
+// checkTokenTypesPacked returns an error if packing would discard token types that differ from their default of 0.
+func (s *Stream) checkTokenTypesPacked(output *transformOutput) error {
+	if s.columns[0].Name != "input_ids" && s.seenColumns["input_ids"] { // the types belong to tokens that are not packed
+		return nil
+	}
+	for _, name := range keep.TokenTypes {
+		if slices.ContainsFunc(s.columns, func(packed storage.Column) bool { return packed.Name == name }) {
+			continue
+		}
+		// A foreign transform returns only the name of a column that is not packed. If the first documents had the
+		// column, their values have been checked.
+		isNeeded := slices.Contains(output.omittedColumns, name) && !s.seenColumns[name]
+		if k := output.columnIndex(name); k >= 0 {
+			c := output.columns[k]
+			mayBeText := s.Transform == nil && c.Type == batch.Uint8
+			isNeeded = !mayBeText && slices.ContainsFunc(c.Data, func(b byte) bool { return b != 0 })
+		}
+		if isNeeded {
+			return fault.Optionf("pipeline: %s: packing would omit column %q because it does not have one number per token in the "+
+				"first documents, so the model would train without the token types; correct or remove the column; "+keep.FillAdvice, s.name, name)
 		}
 	}
 	return nil

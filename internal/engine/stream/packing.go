@@ -25,6 +25,9 @@ type Packing struct {
 	Drop     bool     // whether to leave out documents that are longer than a row
 	// Fills maps each per-token column that a document may omit to its fill value. The caller does the filling.
 	Fills map[string]float64
+	// Needed lists the columns that the file reader must not skip if they first appear after the first rows. It
+	// applies only if the stream has no transform.
+	Needed []string
 	// Decode converts the columns of the files in place, if the stream has no transform.
 	Decode func(rows []batch.Column, name DocumentNamer) error
 	// Choose examines a few transformed rows and returns the names of the columns to pack, token column first. It also

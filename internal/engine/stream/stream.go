@@ -104,6 +104,11 @@ func (s *Stream) Pack(p Packing) {
 	s.seenColumns = map[string]bool{}
 	s.files.OmitOddColumns() // as in Open, since packing uses only some columns
 	s.columns = nil          // InferColumns chooses them
+	if s.Transform == nil {
+		for _, name := range p.Needed {
+			s.files.Need(name)
+		}
+	}
 }
 
 // Head returns a table with the first rows of the stream's files, before any transform.

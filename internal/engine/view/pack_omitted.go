@@ -22,6 +22,15 @@ var (
 	answerMaskName = lazy.Regexp(`(?i)(completion|assistant|answer|response|label|loss)s?_?masks?$`)
 )
 
+// neededColumns returns the usual names of the columns without which a document would teach something else.
+func neededColumns(p Packing) []string {
+	names := append([]string{labels, "pixel_values", "input_features"}, keep.TokenTypes...)
+	if p.LossMask == "" {
+		names = append(names, "completion_mask", "assistant_masks", "loss_mask")
+	}
+	return names
+}
+
 // removalAdvice tells the user how to keep a column from reaching the packer.
 func (t *sourceTable) removalAdvice() string {
 	if t.isTransformed() {

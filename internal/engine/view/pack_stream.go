@@ -25,6 +25,7 @@ func (s *Set) packStream(p Packing, strategy groups.Strategy) (*Set, error) {
 		Keep:            p.Keep,
 		Fills:           t.fillValues,
 		Drop:            p.TooLong == dropTooLong,
+		Needed:          neededColumns(p),
 		Decode:          t.decodeJSONMasks,
 		FindSpans:       t.findSpans,
 		OnOmittedColumn: t.reportOmittedColumn,

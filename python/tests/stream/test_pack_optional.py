@@ -114,9 +114,45 @@ def test_token_types_of_late_image_documents_are_packed(source, kind):
 
 def test_token_types_absent_from_first_rows_require_fill(source):
     rows = make_documents(has=lambda n: n > 60)
-    with pytest.warns(UserWarning, match=f"column .{TYPES}. is omitted.*set a fill value for it with the fill option"):
+    with pytest.raises(ValueError, match=f"would omit column .{TYPES}.*set a fill value for it with the fill option"):
         read_batches(source("transform", rows).pack(32))
     check_packed_column(source("transform", rows, fill={TYPES: 0}).pack(32), rows)
+
+
+def test_run_resumes_with_fill_for_late_token_types(source):
+    rows = make_documents(has=lambda n: False)
+    with Loader(source("transform", rows).pack(32), 2, as_="numpy", num_workers=0) as loader:
+        steps = [(batch["input_ids"].tolist(), loader.state_dict()) for batch in islice(loader, 9)]
+    data = source("transform", make_documents(has=lambda n: n > 60), fill={TYPES: 0}).pack(32)
+    with Loader(data, 2, as_="numpy", num_workers=0) as loader:
+        loader.load_state_dict(steps[2][1])
+        resumed = [batch["input_ids"].tolist() for batch in islice(loader, 6) if TYPES in batch]
+    assert resumed == [ids for ids, _ in steps[3:]]
+
+
+@pytest.mark.parametrize("kind", ["transform", "json stream", "parquet stream"])
+def test_token_types_of_wrong_length_are_omitted_only_if_zero(source, kind):
+    def with_short_types(value):
+        return {n: {**row, TYPES: [value] * (len(row["input_ids"]) - 1)} for n, row in make_documents().items()}
+
+    with pytest.warns(UserWarning, match="is omitted"):
+        assert TYPES not in read_batches(source(kind, with_short_types(0)).pack(32))[0]
+    with pytest.raises(ValueError, match=f"would omit column .{TYPES}"):
+        read_batches(source(kind, with_short_types(1)).pack(32))
+
+
+@pytest.mark.parametrize("column", [TYPES, "labels", "completion_mask", "pixel_values"])
+def test_needed_column_of_later_file_is_not_ignored(tmp_path, column):
+    pq.write_table(pa.table({"input_ids": [[1, 2]] * 50}), tmp_path / "a.parquet")
+    pq.write_table(pa.table({"input_ids": [[3, 4]] * 50, column: [[0, 1]] * 50}), tmp_path / "b.parquet")
+
+    def tokens(**options):
+        batches = read_batches(Stream(str(tmp_path), lanes=1, **options).pack(32))
+        return {token for batch in batches for token in batch["input_ids"].ravel().tolist()} - {0}
+
+    with pytest.raises(ValueError, match=f"cannot stream column .{column}.*separate streams"):
+        tokens()
+    assert tokens(columns=["input_ids"]) == {1, 2, 3, 4}
 
 
 @pytest.mark.parametrize("kind", KINDS)
@@ -297,8 +333,8 @@ def test_column_missing_from_first_file_is_reported(source, tmp_path, suffix, tr
         mix([Stream(str(path), transform, lanes=1).pack(32) for path in paths], [1, 1]), {**text, **chats}
     )
     if transform is None:
-        with pytest.warns(UserWarning, match="is ignored.*separate streams, and mix the streams"):
-            assert TYPES not in read_batches(Stream(both, lanes=1).pack(32))[0]
+        with pytest.raises(ValueError, match=f"{TYPES}.*separate streams, and mix the streams"):
+            read_batches(Stream(both, lanes=1).pack(32))
         # It is not an error if the first file contains the column and a later file lacks it.
         paths[0].rename(tmp_path / f"c.{suffix}")
         check_packed_column(Stream(both, lanes=1).pack(32), {**text, **chats})
