@@ -2,67 +2,69 @@ package discover
 
 import (
 	"context"
-	"errors"
 	"fmt"
-	"io/fs"
 	"maps"
 	"path"
 	"slices"
 	"strings"
-	"time"
 
 	"go.yaml.in/yaml/v3"
 
+	"github.com/shardfeed/shardfeed/internal/base/lazy"
+	"github.com/shardfeed/shardfeed/internal/base/parallel"
 	"github.com/shardfeed/shardfeed/internal/storage/discover/filelist"
 	"github.com/shardfeed/shardfeed/internal/storage/format"
 	"github.com/shardfeed/shardfeed/internal/storage/source"
 )
 
-const (
-	// energonSplits is the file in which Megatron Energon assigns tar files to splits. It is in a hidden directory,
-	// so it does not appear in a listing of the dataset.
-	energonSplits = ".nv-meta/split.yaml"
-	// energonTimeout limits the time spent looking for energonSplits, so that a cached dataset still opens while its
-	// server is down.
-	energonTimeout = 5 * time.Second
-)
+// energonSplits is the file in which Megatron Energon assigns tar files to splits. It is in a hidden directory, so it
+// does not appear in a listing of the dataset.
+const energonSplits = ".nv-meta/split.yaml"
 
 // doubtEnergonSplits raises a doubt if Megatron Energon's metadata holds out some of the selected tar files, but not all.
 func (s *search) doubtEnergonSplits(ctx context.Context, selected []source.File) error {
 	if s.Split == allSplits || s.Split == EveryFile || s.isExplicitFileList() {
 		return nil
 	}
-	first := slices.IndexFunc(selected, func(f source.File) bool { return strings.HasSuffix(f.Name, ".tar") })
-	if first < 0 {
+	archives := s.possibleEnergonArchives(selected)
+	roots := s.energonRoots(archives)
+	splits := make([]map[string]string, len(roots))
+	err := parallel.For(ctx, len(roots), parallel.Requests, func(ctx context.Context, i int) error {
+		list, err := findEnergonSplits(ctx, archives[0], roots[i])
+		if err != nil { // runSearch reports a storage failure
+			return nil
+		}
+		if splits[i], err = readEnergonSplits(ctx, list, roots[i]); err != nil {
+			return fmt.Errorf("shards: %s: cannot read the splits of Megatron Energon: %w", roots[i]+energonSplits, err)
+		}
 		return nil
-	}
-	archive := selected[first]
-	if source.IsRemote(archive.Name) {
-		// Energon writes an .idx file for each archive, so skip the request if there is none.
-		if filelist.WithPrefix(s.files, archive.Name+".idx") == nil {
-			return nil
+	})
+	for i, splitOf := range splits {
+		if err == nil && splitOf != nil {
+			s.doubtHeldOutArchives(archives, splitOf, roots[i]+energonSplits)
 		}
-		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeout(ctx, energonTimeout)
-		defer cancel()
 	}
-	for _, dir := range s.energonRoots(archive) {
-		inDir := archive
-		inDir.Name = dir + path.Base(archive.Name)
-		list, err := source.Sibling(ctx, inDir, energonSplits) // runSearch reports a storage failure
-		if errors.Is(err, fs.ErrNotExist) {
-			continue
-		} else if err != nil {
-			return nil
-		}
-		splitOf, err := readEnergonSplits(ctx, list, dir)
-		if err != nil {
-			return fmt.Errorf("shards: %s: cannot read the splits of Megatron Energon: %w", dir+energonSplits, err)
-		}
-		s.doubtHeldOutArchives(selected, splitOf, dir+energonSplits)
-		break
+	return err
+}
+
+// possibleEnergonArchives returns the selected tar files whose splits are worth looking for. Energon writes an .idx file
+// for each archive, so remote directories that were listed without any need no request.
+func (s *search) possibleEnergonArchives(selected []source.File) []source.File {
+	hasIndex := slices.ContainsFunc(s.files, func(f source.File) bool { return strings.HasSuffix(f.Name, ".tar.idx") })
+	return source.Filter(selected, func(f *source.File) bool {
+		isInRemoteDir := source.IsRemote(f.Name) && f.Root != f.Name
+		return strings.HasSuffix(f.Name, ".tar") && (hasIndex || !isInRemoteDir)
+	})
+}
+
+// findEnergonSplits returns the energonSplits file of dir, which is in the same storage as archive. A remote file that
+// the user may not access counts as absent, and the last answer is reused while the server is down.
+func findEnergonSplits(ctx context.Context, archive source.File, dir string) (source.File, error) {
+	archive.Name = dir + energonSplits
+	if source.IsRemote(dir) {
+		return source.FirstRemoteSibling(ctx, archive, []string{archive.Name})
 	}
-	return nil
+	return source.Sibling(ctx, archive, path.Base(energonSplits))
 }
 
 // readEnergonSplits returns the split of each tar file in list, which is the energonSplits file of the directory dir.
@@ -118,19 +120,29 @@ func (s *search) doubtHeldOutArchives(selected []source.File, splitOf map[string
 	})
 }
 
-// energonRoots returns the candidate root directories of the Energon dataset that contains archive: every directory
-// from s.base down to the archive, plus the parent of s.base unless s.base is a bucket or a split directory.
-func (s *search) energonRoots(archive source.File) []string {
-	dirs, rel := []string{s.base}, s.relPath(archive)
-	for i := range len(rel) {
-		if rel[i] == '/' {
-			dirs = append(dirs, s.base+rel[:i+1])
+// energonRoots returns the directories that may be the root of an Energon dataset with at least two of archives: those
+// from s.base down to the archives, plus the parent of s.base unless s.base is a bucket, a repository or a split directory.
+func (s *search) energonRoots(archives []source.File) []string {
+	if len(archives) < 2 {
+		return nil
+	}
+	dirs, numArchives := []string{s.base}, map[string]int{}
+	for _, archive := range archives {
+		rel := s.relPath(archive)
+		for i := range len(rel) {
+			if dir := rel[:i+1]; rel[i] == '/' {
+				if numArchives[dir]++; numArchives[dir] == 2 {
+					dirs = append(dirs, s.base+dir)
+				}
+			}
 		}
 	}
 	parent, name := path.Split(strings.TrimSuffix(s.base, "/"))
-	isBucket := strings.HasSuffix(parent, "://")
-	if isBucket || splitsInName(name) != nil {
+	if parent == s.base || storageRoot().MatchString(s.base) || splitsInName(name) != nil {
 		return dirs
 	}
 	return append(dirs, parent)
 }
+
+// storageRoot matches the URL of a bucket, or of a repository on the Hugging Face Hub.
+var storageRoot = lazy.Regexp(`^(\w+://|hf://[^/]+/[^/]+/)[^/]+/$`)

@@ -123,7 +123,7 @@ func layoutWorkloads(t *testing.T) []workload {
 		reading("card", merge(twoCSVs, files{"README.md": card}), "data --split train", `"rows":6,`),
 		reading("dataset_cache", files{"toy-train.arrow": arrow, "cache-0123456789.arrow": arrow, "dataset_info.json": "{}"}, "data", `"rows":11,`),
 		refused(reading("unfinished_results", files{"rank-0.jsonl": `{"id":1}` + "\n", ".unfinished": "Run 1\n"}, "data", "unfinished")),
-		reading("energon", files{"0.tar": tarFile("1"), ".nv-meta/split.yaml": "split_parts: {train: [0.tar]}\n"}, "data", `"rows":`),
+		reading("energon", files{"0.tar": tarFile("1"), "1.tar": tarFile("2"), ".nv-meta/split.yaml": "split_parts: {train: [0.tar, 1.tar]}\n"}, "data", `"rows":`),
 		reading("hidden_directory", merge(twoJSONs, files{"_old/c.jsonl": `{"id":9}`}), "data", "not read"),
 		{name: "shards", files: twoCSVs, before: convert, command: inspect + "out/table", expect: `"rows":12,`},
 		{name: "verify", files: twoCSVs, before: convert, command: "shardfeed verify out/table", expect: "12 rows"},
