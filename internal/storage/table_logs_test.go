@@ -293,3 +293,29 @@ func TestLookingForLogsCostsNoRequestPerFile(t *testing.T) {
 		}
 	}
 }
+
+func TestLogIsFoundAfterManyDirectoriesWithoutOne(t *testing.T) {
+	const numPlain = 300
+	stale, live, content := sparkPart(0, ".parquet"), sparkPart(1, ".parquet"), encodeParquet(t, struct{ N int64 }{1})
+	for log, text := range map[string]string{"_delta_log/0.json": deltaAdd(live), "_spark_metadata/0": sinkBatch(live)} {
+		files := map[string]string{}
+		for i := range numPlain {
+			files[fmt.Sprintf("d%03d/%s", i, live)] = content
+		}
+		table := fmt.Sprintf("d%03d/", numPlain)
+		files[table+stale], files[table+live], files[table+log] = content, content, text
+		server, bucket := serveBucket(t, files)
+		for _, root := range []string{writeFiles(t, t.TempDir(), files), bucket} {
+			for _, pattern := range []string{"*/*.parquet", fmt.Sprintf("d{000..%03d}/part-*", numPlain)} {
+				before := len(server.Requests(""))
+				listed, err := storage.List(root+"/"+pattern, storage.Options{Cache: t.TempDir()})
+				if listed.Files != numPlain+1 || err != nil {
+					t.Errorf("%s/%s with %s: got %d files and the error %v, want %d files", root, pattern, log, listed.Files, err, numPlain+1)
+				}
+				if n := len(server.Requests("")) - before; pattern[0] == '*' && n > numPlain+16 {
+					t.Errorf("%s with %s takes %d requests, want about one for each of %d directories", pattern, log, n, numPlain)
+				}
+			}
+		}
+	}
+}

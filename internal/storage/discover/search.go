@@ -95,7 +95,7 @@ func startSearch(ctx context.Context, name string, opts Options) (*search, error
 	}
 	tables := tablelog.Listed(all)
 	if opts.Split != EveryFile {
-		tables = append(tables, tablelog.LookUp(ctx, all, tables)...)
+		tables = append(tables, tablelog.LookUp(ctx, name, all, tables)...)
 	}
 	metadata := tablelog.Metadata(tables, all)
 	files := source.Filter(all, func(f *source.File) bool { return !f.Hidden })

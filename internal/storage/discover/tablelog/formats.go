@@ -19,6 +19,8 @@ type tableFormat struct {
 
 	// logDir is the directory that contains the log. If it is empty, each directory has its own, which check must find.
 	logDir string
+	// isListedWithData indicates that source.ListAll returns logDir in every directory that a pattern enters.
+	isListedWithData bool
 	// isLog reports whether the files in a directory named logDir are a log. If it is nil, any files are.
 	isLog func(files []source.File) bool
 	// otherFiles, if not nil, matches the paths of further files that contain no rows.
@@ -65,6 +67,8 @@ func tableFormats() []*tableFormat {
 			onlyParquet: true,
 			filter:      filterDelta,
 			check:       checkDelta,
+
+			isListedWithData: true,
 		},
 		{
 			name:        "Hudi table",
@@ -75,6 +79,8 @@ func tableFormats() []*tableFormat {
 			onlyParquet: true,
 			check:       checkHudi,
 			priority:    1,
+
+			isListedWithData: true,
 		},
 		{
 			name:        "Iceberg table",

@@ -1,16 +1,20 @@
 package tablelog
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"io/fs"
 	"iter"
+	"maps"
+	"math"
 	"os"
 	"path"
 	"path/filepath"
 	"slices"
 	"strings"
 
+	"github.com/shardfeed/shardfeed/internal/base/parallel"
 	"github.com/shardfeed/shardfeed/internal/files/slashpath"
 	"github.com/shardfeed/shardfeed/internal/storage/discover/filelist"
 	"github.com/shardfeed/shardfeed/internal/storage/source"
@@ -18,23 +22,45 @@ import (
 
 // This file looks for the logs that a listing does not contain, because the path selects a partition or single files.
 
-// These limit the number of unsuccessful lookups for the log of one table format, so that the cost does not
-// grow with the number of files.
-const (
-	maxRemoteLookups = 16
-	maxLocalLookups  = 256
-)
+// maxRemoteLookups is the number of directories that are cheap to look into one by one in object storage.
+const maxRemoteLookups = 16
 
-// LookUp returns the tables that contain some of files, apart from the known ones. files must be sorted by name.
-func LookUp(ctx context.Context, files []source.File, known []*Table) []*Table {
+// lookup describes how far the search for logs has to go.
+type lookup struct {
+	// maxMisses limits the number of unsuccessful requests for the log of one table format.
+	maxMisses int
+	// patternBase, if not empty, is the directory in which a pattern begins. The pattern's listing contains the logs
+	// below that directory, for the formats that have isListedWithData.
+	patternBase string
+}
+
+// newLookup returns the lookup for files, which were listed from the path name.
+func newLookup(name string, files []source.File) lookup {
+	l := lookup{maxMisses: math.MaxInt}
+	wildcard := strings.IndexAny(name, "*?[")
+	isInDir := func(f source.File) bool { return f.Root != f.Name }
+	switch {
+	case !source.IsRemote(name):
+	case wildcard >= 0 && !strings.ContainsAny(name, `{\`):
+		l.patternBase, _ = path.Split(name[:wildcard])
+	case wildcard < 0 && !slices.ContainsFunc(files, isInDir): // named files are read whatever their log says
+		l.maxMisses = maxRemoteLookups
+	}
+	return l
+}
+
+// LookUp returns the tables that contain some of files, apart from the known ones. files were listed from the path
+// name, and must be sorted by name.
+func LookUp(ctx context.Context, name string, files []source.File, known []*Table) []*Table {
+	l := newLookup(name, files)
 	files = excludeTables(source.Filter(files, MayBelongToTable), known)
-	tables := lookUpAllFormats(ctx, files)
+	tables := l.findAllFormats(ctx, files)
 	if files = excludeTables(files, tables); len(files) == 0 {
 		return tables
 	}
 	if !source.IsRemote(files[0].Name) && !filepath.IsAbs(files[0].Name) {
 		workDir, _ := os.Getwd() // the root may be above it; if this fails, no relative path could have been listed
-		for _, t := range lookUpAllFormats(ctx, resolveNames(workDir, files)) {
+		for _, t := range l.findAllFormats(ctx, resolveNames(workDir, files)) {
 			t.workDir = workDir
 			tables = append(tables, t)
 		}
@@ -74,13 +100,13 @@ func resolveNames(workDir string, files []source.File) []source.File {
 	return files
 }
 
-func lookUpAllFormats(ctx context.Context, files []source.File) (tables []*Table) {
+func (l lookup) findAllFormats(ctx context.Context, files []source.File) (tables []*Table) {
 	if len(files) == 0 {
 		return nil
 	}
 	for _, kind := range tableFormats() {
 		if kind.logDir != "" {
-			tables = append(tables, kind.lookUp(ctx, files, commonDir(files))...)
+			tables = append(tables, l.find(ctx, kind, files)...)
 		}
 	}
 	return tables
@@ -93,35 +119,59 @@ func MayBelongToTable(f *source.File) bool {
 	return isTableData && !f.Hidden && !strings.HasPrefix(f.Name, "http://") && !strings.HasPrefix(f.Name, "https://")
 }
 
-// lookUp returns the tables of format k that contain some of files. base is the common directory of the files.
-func (k *tableFormat) lookUp(ctx context.Context, files []source.File, base string) (tables []*Table) {
-	isSearched, lookupsLeft := map[string]bool{}, maxLocalLookups
-	if source.IsRemote(files[0].Name) {
-		lookupsLeft = maxRemoteLookups
-	}
-	for len(files) > 0 && lookupsLeft > 0 {
-		f := files[0]
-		files = files[1:]
-		dir, name := path.Split(f.Name)
-		if !k.mayHaveWritten(dir, name) {
-			continue
-		}
-		files = skipFilesIn(files, dir)
-		for root := range k.possibleRoots(f, base) {
-			if isSearched[root] {
-				continue
+// find returns the tables of format k that contain some of files. Each round looks into the innermost remaining root
+// of all directories in parallel, so nothing above a table is requested.
+func (l lookup) find(ctx context.Context, k *tableFormat, files []source.File) (tables []*Table) {
+	base, pending := commonDir(files), k.firstFileOfEachDir(files)
+	isSearched, missesLeft := map[string]bool{}, l.maxMisses
+	for len(pending) > 0 && missesLeft > 0 {
+		dataNames := map[string]string{} // the name of one data file for each root of this round
+		pending = source.Filter(pending, func(f *source.File) bool {
+			for root := range k.possibleRoots(*f, base) {
+				if !isSearched[root] && !l.hasListed(k, root) {
+					dataNames[root] = cmp.Or(dataNames[root], path.Base(f.Name))
+					return true
+				}
 			}
-			isSearched[root] = true
-			log, err := source.List(ctx, root+k.logDir) // most directories have no log
-			if k.recognizes(log) || k.isUnreadableLog(root, name, err) {
-				tables = append(tables, &Table{dir: root, kind: k, log: log, logErr: err})
-				files = files[len(filelist.WithPrefix(files, root)):]
-				break
+			return false
+		})
+		roots := slices.Sorted(maps.Keys(dataNames))
+		candidates := make([]Table, min(len(roots), missesLeft))
+		_ = parallel.For(ctx, len(candidates), parallel.Requests, func(ctx context.Context, i int) error { // List reports failures
+			log, err := source.List(ctx, roots[i]+k.logDir) // most directories have no log
+			candidates[i] = Table{dir: roots[i], kind: k, log: log, logErr: err}
+			return nil
+		})
+		numKnown := len(tables)
+		for i, t := range candidates {
+			isSearched[roots[i]] = true
+			if k.recognizes(t.log) || k.isUnreadableLog(t.dir, dataNames[t.dir], t.logErr) {
+				tables = append(tables, &t)
+			} else {
+				missesLeft--
 			}
-			lookupsLeft--
 		}
+		pending = excludeTables(pending, tables[numKnown:])
 	}
 	return tables
+}
+
+// hasListed reports whether the listing of a pattern would have contained a log of format k in root.
+func (l lookup) hasListed(k *tableFormat, root string) bool {
+	isBelowBase := l.patternBase != "" && root != l.patternBase && strings.HasPrefix(root, l.patternBase)
+	return isBelowBase && k.isListedWithData
+}
+
+// firstFileOfEachDir returns the first file in each directory that could be a data file of format k.
+func (k *tableFormat) firstFileOfEachDir(files []source.File) (firsts []source.File) {
+	for len(files) > 0 {
+		f := files[0]
+		files = files[1:]
+		if dir, name := path.Split(f.Name); k.mayHaveWritten(dir, name) {
+			firsts, files = append(firsts, f), skipFilesIn(files, dir)
+		}
+	}
+	return firsts
 }
 
 // isUnreadableLog reports whether err shows that root has a local log of format k, which may not be read or contains a
