@@ -2,11 +2,14 @@ package storage
 
 import (
 	"cmp"
+	"context"
+	"encoding/json"
 	"errors"
 	"os"
 	"slices"
 
 	"github.com/shardfeed/shardfeed/internal/base/fault"
+	"github.com/shardfeed/shardfeed/internal/encoding/stablejson"
 	"github.com/shardfeed/shardfeed/internal/files/splitname"
 	"github.com/shardfeed/shardfeed/internal/remote/redact"
 	"github.com/shardfeed/shardfeed/internal/storage/discover"
@@ -171,17 +174,55 @@ func findDespiteDoubts(path string, opts *Options) (*discover.Found, error) {
 	return found, err
 }
 
-// previewFiles looks at up to maxFiles of the files that were found at path, regardless of what the cache contains. If
+// previewFiles looks at up to maxFiles of the files that were found at path, regardless of which rows are cached. If
 // columns is not nil, it reads the first values of those columns even from files that have a schema.
 func previewFiles(path string, found *discover.Found, opts Options, maxFiles int, columns []string) (scan.Preview, error) {
 	opts = opts.forPreview(found).withDefaults()
 	opts.Columns, opts.Types, opts.Categories, opts.Whole = columns, nil, nil, false
-	stream, err := openScanStream(redact.Path(path), found, opts, scan.Config{NoHead: true})
-	if err != nil {
-		return scan.Preview{}, err
+	read := func() (scan.Preview, error) {
+		stream, err := openScanStream(redact.Path(path), found, opts, scan.Config{NoHead: true})
+		if err != nil {
+			return scan.Preview{}, err
+		}
+		defer stream.Close()
+		return stream.Preview(maxFiles, columns != nil)
 	}
-	defer stream.Close()
-	return stream.Preview(maxFiles, columns != nil)
+	if found.Index != nil || found.Format == nil || !isRemote(found) {
+		return read()
+	}
+	f := found.Format
+	key, _ := stablejson.Marshal([]any{ // cannot fail: an index stores the same options
+		"preview", maxFiles, columns, f.Name, f.Version, f.ChecksVersion, opts.SkipBad, opts.cacheOptionsFor(found).Format,
+	})
+	return cachedPreview(opts.Context, string(key), found.Files, read)
+}
+
+// storedPreview is the form in which a preview is cached.
+type storedPreview struct {
+	scan.Preview
+	Types []format.Stored
+}
+
+var errUncacheable = errors.New("the preview omits a file that may be readable later")
+
+// cachedPreview calls read only once for each key and version of the remote files, so that a held-out split keeps its
+// types while the server is down.
+func cachedPreview(ctx context.Context, key string, files []source.File, read func() (scan.Preview, error)) (preview scan.Preview, err error) {
+	text, err := source.CachedForFiles(ctx, key, files, func() (_ []byte, err error) {
+		if preview, err = read(); err != nil || preview.HasFailedUnit {
+			return nil, cmp.Or(err, errUncacheable)
+		}
+		return stablejson.Marshal(storedPreview{preview, format.ToStored(preview.Types)})
+	})
+	if errors.Is(err, errUncacheable) {
+		return preview, nil
+	} else if err != nil {
+		return preview, err
+	}
+	var stored storedPreview
+	err = json.Unmarshal(text, &stored)
+	stored.Preview.Types = format.FromStored(stored.Types)
+	return stored.Preview, err
 }
 
 // hasComparableTypes reports whether the files that were found at path may be a held-out split of a table whose types

@@ -8,6 +8,8 @@ import (
 
 	"github.com/shardfeed/shardfeed/internal/base/fault"
 	"github.com/shardfeed/shardfeed/internal/remote/redact"
+	"github.com/shardfeed/shardfeed/internal/storage/cache"
+	"github.com/shardfeed/shardfeed/internal/storage/decode"
 	"github.com/shardfeed/shardfeed/internal/storage/discover"
 	"github.com/shardfeed/shardfeed/internal/storage/format"
 	"github.com/shardfeed/shardfeed/internal/storage/ipcfile"
@@ -41,9 +43,17 @@ func (o *Options) inheritTypes(path string, found *discover.Found, train trainin
 	c.isCSV = found.Format != nil && found.Format.Takes&format.TakesCSV != 0
 	c.mayFail = train.isSameTable(columnNames(own.Types), columnNames(preview.Types))
 	wanted := o.cacheOptions().FormatOptions(&format.Format{}).Wanted
-	for _, column := range preview.Types {
+	var widened []format.Column
+	if preview.IsPartial {
+		widened, err = train.findWidenedTypes(preview, wanted)
+		fault.WarnIfUnchecked(o.Warn, "whether the splits have the same column types", err) // invalid data is reported when it is read
+	}
+	widenedNames := columnNames(widened)
+	hasLaterValue := func(name string) bool { return slices.Contains(widenedNames, name) }
+	unchanged := slices.DeleteFunc(slices.Clone(preview.Types), func(c format.Column) bool { return hasLaterValue(c.Name) })
+	for _, column := range slices.Concat(unchanged, widened) {
 		_, isCategorical := o.Categories[column.Name]
-		isEmpty := train.found.Format != nil && train.found.Format.Uncounted && !preview.Filled[column.Name]
+		isEmpty := train.found.Format != nil && train.found.Format.Uncounted && !preview.Filled[column.Name] && !hasLaterValue(column.Name)
 		if isCategorical || o.Types[column.Name] == "category" {
 			if err := c.checkCategoryUnit(column, own.Types); err != nil {
 				return err
@@ -63,7 +73,7 @@ func (o *Options) inheritTypes(path string, found *discover.Found, train trainin
 			return nil
 		}
 		for name, widening := range differences {
-			isEmptyInTraining := widening.Unit == 0 && !trainedValues.Filled[name]
+			isEmptyInTraining := widening.Unit == 0 && !trainedValues.Filled[name] && !hasLaterValue(name)
 			if isEmptyInTraining || widening.Fault != "" && !ownValues.Filled[name] {
 				delete(c.trained, name)
 			}
@@ -77,6 +87,42 @@ func (o *Options) inheritTypes(path string, found *discover.Found, train trainin
 	return err
 }
 
+// findWidenedTypes opens the training split, and returns the types of the columns that have another kind or time unit than
+// in preview. It returns nothing for a large split, even if that is cached, so that the result never depends on the cache.
+func (t trainingSplit) findWidenedTypes(preview scan.Preview, wanted format.Wanted) (widened []format.Column, err error) {
+	var numBytes int64
+	for _, f := range t.found.Files {
+		numBytes += f.Size
+	}
+	if numBytes > cache.MaxEagerBytes {
+		return nil, nil
+	}
+	opts := t.opts
+	if len(namesNotIn(wanted, columnNames(preview.Types))) == 0 { // use the cache entry that training uses
+		opts.Columns = wanted
+	}
+	rows, err := openRetyped(t.path, t.found, opts, opts.retypeOptions())
+	if err != nil {
+		return nil, err
+	}
+	previewed := map[string]format.Column{}
+	for _, c := range preview.Types {
+		previewed[c.Name] = c
+	}
+	types, _ := cache.TypesOf(rows)
+	for _, c := range types {
+		if _, isCategorical := opts.Categories[c.Name]; isCategorical || opts.Types[c.Name] != "" {
+			continue // the table has converted the column
+		}
+		// A column without values is stored as numbers, so that kind is no evidence of a later value.
+		first, stored := decode.StoredType(previewed[c.Name]), decode.StoredType(c)
+		if stored.Kind != first.Kind || stored.Unit != first.Unit {
+			widened = append(widened, c)
+		}
+	}
+	return widened, rows.Close()
+}
+
 // checkCategoryUnit returns an error if trained, a categorical column of times, has another unit among the held-out
 // split's types. The name of such a category is a count of the file's unit, so one instant would get two codes.
 func (c *typeComparison) checkCategoryUnit(trained format.Column, types []format.Column) error {
@@ -84,7 +130,7 @@ func (c *typeComparison) checkCategoryUnit(trained format.Column, types []format
 	if i < 0 || trained.Unit == 0 || trained.Unit == types[i].Unit || !c.mayFail {
 		return nil
 	}
-	return fault.Optionf("shards: %s: column %q has the type %v, but %v in the first files of the training split, so one time "+
+	return fault.Optionf("shards: %s: column %q has the type %v, but %v in the training split, so one time "+
 		"would get two categories; write it with the same time unit in all splits", c.path, trained.Name, types[i], trained)
 }
 
@@ -155,6 +201,6 @@ func (c *typeComparison) compareColumn(own, trained format.Column) format.Wideni
 	default:
 		return format.Widening{}
 	}
-	const text = "%s: column %q has the type %v, but %v in the first files of the training split; %s; to skip the column, omit it from Options.Columns"
+	const text = "%s: column %q has the type %v, but %v in the training split; %s; to skip the column, omit it from Options.Columns"
 	return format.Widening{Fault: fmt.Sprintf(text, c.path, own.Name, own, trained, advice)}
 }

@@ -20,13 +20,17 @@ type Preview struct {
 	Filled map[string]bool
 	// HasAllNames indicates that the rest of the dataset has no further columns.
 	HasAllNames bool
+	// IsPartial indicates that files or rows were omitted, so the whole dataset may have wider types.
+	IsPartial bool
+	// HasFailedUnit indicates that a corrupt or forbidden unit was ignored.
+	HasFailedUnit bool
 }
 
 // Preview looks at up to maxUnits units, which are spread evenly over the dataset. It reads their first rows if
 // readsRows is set, or if they have no schema. Corrupt units are ignored. s must have been opened with Config.NoHead.
 func (s *Stream) Preview(maxUnits int, readsRows bool) (Preview, error) {
 	all := Preview{Filled: map[string]bool{}, HasAllNames: len(s.Units) <= maxUnits || s.Index != nil}
-	all.Types = s.indexedTypes()
+	all.Types, all.IsPartial = s.indexedTypes(), !all.HasAllNames
 	if s.Index == nil || readsRows {
 		if err := s.previewUnits(&all, min(maxUnits, len(s.Units)), readsRows); err != nil {
 			return all, err
@@ -45,15 +49,18 @@ func (s *Stream) previewUnits(all *Preview, n int, readsRows bool) error {
 	previews := make([]Preview, n)
 	err := parallel.For(source.WithStreaming(source.WithPeeking(s.ctx)), n, parallel.Requests, func(ctx context.Context, i int) (err error) {
 		previews[i], err = s.previewUnit(ctx, &s.Units[i*(len(s.Units)-1)/max(1, n-1)], readsRows)
+		previews[i].HasFailedUnit = err != nil
 		if fault.IsStorageFailure(err) {
 			return err
 		}
 		return context.Cause(ctx)
 	})
 	for _, p := range previews {
+		all.HasFailedUnit = all.HasFailedUnit || p.HasFailedUnit
 		if s.Index == nil {
 			all.Types = decode.Merge(all.Types, p.Types, s.previewMerger(), s.Path)
 			all.HasAllNames = all.HasAllNames && p.HasAllNames
+			all.IsPartial = all.IsPartial || p.IsPartial
 		}
 		for name := range p.Filled {
 			all.Filled[name] = true
@@ -97,6 +104,7 @@ func (s *Stream) previewUnit(ctx context.Context, u *Unit, readsRows bool) (Prev
 	})
 	p.HasAllNames = err == nil || p.Types != nil && !s.hasJSON
 	if errors.Is(err, errSampleComplete) {
+		p.IsPartial = true
 		return p, nil
 	}
 	return p, err
