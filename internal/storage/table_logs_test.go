@@ -2,11 +2,13 @@ package storage_test
 
 import (
 	"fmt"
+	"net/http"
 	"os"
 	"path"
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/shardfeed/shardfeed/internal/storage"
 	"github.com/shardfeed/shardfeed/internal/testsupport/long"
@@ -316,6 +318,27 @@ func TestLogIsFoundAfterManyDirectoriesWithoutOne(t *testing.T) {
 					t.Errorf("%s with %s takes %d requests, want about one for each of %d directories", pattern, log, n, numPlain)
 				}
 			}
+		}
+	}
+}
+
+func TestLogsAreRememberedDuringAnOutage(t *testing.T) {
+	const numPlain = 40
+	stale, live, content := sparkPart(0, ".parquet"), sparkPart(1, ".parquet"), encodeParquet(t, struct{ N int64 }{1})
+	files := map[string]string{"t/" + stale: content, "t/" + live: content, "t/_spark_metadata/0": sinkBatch(live)}
+	for i := range numPlain {
+		files[fmt.Sprintf("d%03d/%s", i, live)] = content
+	}
+	server, bucket := serveBucket(t, files)
+	opts := storage.Options{Cache: t.TempDir(), Timeout: time.Millisecond, Warn: func(string) {}}
+	for _, fault := range []testserver.Fault{nil, testserver.Status(http.StatusServiceUnavailable, "SlowDown")} {
+		server.SetFault(fault)
+		before := len(server.Requests(""))
+		if listed, err := storage.List(bucket+"/*/*.parquet", opts); listed.Files != numPlain+1 || err != nil {
+			t.Errorf("outage %t: got %d files and the error %v, want %d files", fault != nil, listed.Files, err, numPlain+1)
+		}
+		if n := len(server.Requests("")) - before; fault != nil && n >= numPlain {
+			t.Errorf("the unavailable server got %d requests for %d directories", n, numPlain)
 		}
 	}
 }

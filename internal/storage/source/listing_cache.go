@@ -47,6 +47,16 @@ func (l *listing) findAllWithFallback(ctx context.Context, path string, names []
 // IsFromCachedListing reports whether the server was unreachable when f was listed.
 func (f File) IsFromCachedListing() bool { return f.listing != nil && f.listing.isCached }
 
+// ListCached is like List for a remote path without braces, but returns the cached listing and sends no request.
+func ListCached(ctx context.Context, path string) ([]File, error) {
+	found, err := withCachedListing(ctx, path, []string{path}, "", func(context.Context) ([][]File, error) { return nil, remote.ErrOffline })
+	if err != nil {
+		return nil, err
+	}
+	l := &listing{isCached: true}
+	return slices.DeleteFunc(l.merge(ctx, path, found), func(f File) bool { return f.Hidden }), nil
+}
+
 // FirstRemoteSibling returns the first of names that exists. They must be in the directory of the remote file f. If the
 // server is unreachable, it returns the size and version that it found last. A file that the server refuses to
 // describe counts as absent.

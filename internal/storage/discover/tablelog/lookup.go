@@ -124,6 +124,10 @@ func MayBelongToTable(f *source.File) bool {
 func (l lookup) find(ctx context.Context, k *tableFormat, files []source.File) (tables []*Table) {
 	base, pending := commonDir(files), k.firstFileOfEachDir(files)
 	isSearched, missesLeft := map[string]bool{}, l.maxMisses
+	list := source.List
+	if files[0].IsFromCachedListing() { // don't wait for the server once more for each directory
+		list = source.ListCached
+	}
 	for len(pending) > 0 && missesLeft > 0 {
 		dataNames := map[string]string{} // the name of one data file for each root of this round
 		pending = source.Filter(pending, func(f *source.File) bool {
@@ -138,7 +142,7 @@ func (l lookup) find(ctx context.Context, k *tableFormat, files []source.File) (
 		roots := slices.Sorted(maps.Keys(dataNames))
 		candidates := make([]Table, min(len(roots), missesLeft))
 		_ = parallel.For(ctx, len(candidates), parallel.Requests, func(ctx context.Context, i int) error { // List reports failures
-			log, err := source.List(ctx, roots[i]+k.logDir) // most directories have no log
+			log, err := list(ctx, roots[i]+k.logDir) // most directories have no log
 			candidates[i] = Table{dir: roots[i], kind: k, log: log, logErr: err}
 			return nil
 		})
