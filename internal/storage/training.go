@@ -5,6 +5,8 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"fmt"
+	"io/fs"
 	"os"
 	"slices"
 
@@ -79,9 +81,8 @@ func (o *Options) inheritFromTrainingSplit(path string, found *discover.Found, m
 		return nil
 	}
 	preview, err := previewFiles(train.path, train.found, train.opts, maxPreviewFiles, nil)
-	if err != nil || preview.Types == nil { // invalid data is reported when the training split itself is read
-		fault.WarnIfUnchecked(o.Warn, "the columns of the training split", err)
-		return nil
+	if err != nil || preview.Types == nil {
+		return train.reportUncompared(path, err, o.Warn)
 	}
 	if hasMatrix {
 		o.inherited.matrix = newTrainingMatrix(train, preview, *o)
@@ -89,6 +90,17 @@ func (o *Options) inheritFromTrainingSplit(path string, found *discover.Found, m
 	if comparesTypes && !sharesFiles(found, train.found) {
 		return o.inheritTypes(path, found, train, preview, mode)
 	}
+	return nil
+}
+
+// reportUncompared returns an error if cause, which has prevented comparing the held-out split at path with t, is a storage
+// failure, because the values would then differ from those of other runs. It only warns if access is denied, or if path may
+// not be a held-out split at all. Invalid data is reported when its split is read.
+func (t trainingSplit) reportUncompared(path string, cause error, warn func(string)) error {
+	if t.isLikely && fault.IsStorageFailure(cause) && !errors.Is(cause, fs.ErrPermission) {
+		return fmt.Errorf("shards: %s: cannot compare the columns with those of the training split: %w", redact.Path(path), cause)
+	}
+	fault.WarnIfUnchecked(warn, "the columns of the training split", cause)
 	return nil
 }
 

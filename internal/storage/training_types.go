@@ -35,9 +35,8 @@ func (o *Options) inheritTypes(path string, found *discover.Found, train trainin
 	if err == nil && own.Types == nil && maxFiles < len(found.Files) { // the first file has no rows
 		own, err = previewFiles(path, found, *o, maxPreviewFiles, nil)
 	}
-	if err != nil { // invalid data is reported when the split is read
-		fault.WarnIfUnchecked(o.Warn, "whether the splits have the same column types", err)
-		return nil
+	if err != nil {
+		return train.reportUncompared(path, err, o.Warn)
 	}
 	c := &typeComparison{path: redact.Path(path), trained: map[string]format.Column{}}
 	c.isCSV = found.Format != nil && found.Format.Takes&format.TakesCSV != 0
@@ -46,7 +45,9 @@ func (o *Options) inheritTypes(path string, found *discover.Found, train trainin
 	var widened []format.Column
 	if preview.IsPartial {
 		widened, err = train.findWidenedTypes(preview, wanted)
-		fault.WarnIfUnchecked(o.Warn, "whether the splits have the same column types", err) // invalid data is reported when it is read
+		if err = train.reportUncompared(path, err, o.Warn); err != nil {
+			return err
+		}
 	}
 	widenedNames := columnNames(widened)
 	hasLaterValue := func(name string) bool { return slices.Contains(widenedNames, name) }
@@ -69,8 +70,7 @@ func (o *Options) inheritTypes(path string, found *discover.Found, train trainin
 		trainedValues, trainErr := previewFiles(train.path, train.found, train.opts, maxPreviewFiles, names)
 		ownValues, err := previewFiles(path, found, *o, maxPreviewFiles, names)
 		if err = cmp.Or(trainErr, err); err != nil {
-			fault.WarnIfUnchecked(o.Warn, "whether the splits have the same column types", err)
-			return nil
+			return train.reportUncompared(path, err, o.Warn)
 		}
 		for name, widening := range differences {
 			isEmptyInTraining := widening.Unit == 0 && !trainedValues.Filled[name] && !hasLaterValue(name)

@@ -80,6 +80,15 @@ func TestForbiddenTrainingSplitIsNotRemembered(t *testing.T) {
 	}
 }
 
+func TestUnavailableTrainingFileIsAnError(t *testing.T) {
+	files := trainingFilesWithException(".csv", "n,item\n1,178\n", "n,item\n1,155X\n")
+	files["test/0.csv"] = "n,item\n1,178\n"
+	server, bucket := serveBucket(t, files)
+	isException := func(r *http.Request) bool { return strings.HasSuffix(r.URL.Path, "/train/04.csv") }
+	server.SetFault(testserver.If(isException, testserver.Status(http.StatusServiceUnavailable, "SlowDown")))
+	checkOpen(t, bucket+"/test", "cannot compare the columns")
+}
+
 func TestHeldOutSplitKeepsItsTypesDuringAnOutage(t *testing.T) {
 	const numbers, text = "n,item\n1,178\n", "n,item\n1,155X\n"
 	for _, files := range []map[string]string{{"train/0.csv": text}, trainingFilesWithException(".csv", numbers, text)} {
