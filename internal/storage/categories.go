@@ -51,7 +51,7 @@ func (t trainingSplit) categories(path string, found *discover.Found, opts Optio
 // readSharedCategories is like readCategories, but ignores the columns that the training split lacks. It returns cause,
 // the error of readCategories, if no column is known to be missing.
 func (t trainingSplit) readSharedCategories(open, opts Options, cause error) (map[string][]string, error) {
-	preview, err := previewFiles(t.path, t.found, t.opts, maxPreviewFiles, nil)
+	preview, err := previewFiles(t.path, t.found, t.opts, maxPreviewFiles, nil) // after an error, cause is returned
 	missing := namesNotIn(slices.AppendSeq(slices.Clone(open.Columns), maps.Keys(opts.Types)), columnNames(preview.Types))
 	if err != nil || preview.Types == nil || len(missing) == 0 {
 		return nil, cause
