@@ -391,7 +391,7 @@ def _is_equivalent_skip(adapter: Adapter, loaded: Record, skipped: int) -> bool:
     order_needs_state = loaded.epoch is None and (loaded.drew or loaded.sampler_states is not None)
     if skipped == loaded.given or order_needs_state:
         return False
-    if loaded.share.kind == "unrecorded":  # the saved batch size is unknown
+    if not loaded.share.is_recorded:  # the saved batch size is unknown
         return loaded.world_size != _world_size() and loaded.epoch is not None
     if loaded.share.kind == "unknown":
         return False

@@ -84,6 +84,11 @@ class Share(NamedTuple):
     drop_last: bool = False  # the batch sampler's drop_last
     pads: bool = True  # whether rows are repeated so that all ranks have the same number
 
+    @property
+    def is_recorded(self) -> bool:
+        """Whether the checkpoint stores its sharding. This is for _frameworks, which cannot import this module."""
+        return self != UNRECORDED_SHARE
+
 
 UNRECORDED_SHARE = Share("unrecorded")  # of a checkpoint that stores neither its sharding nor in_order
 
