@@ -1,6 +1,7 @@
 """Manage a Loader's reader process, the Go child that samples and reads rows, and get batches or steps from it.
 
-If the process dies or the rank changes, the Reader starts a new one, and sends it what it needs to continue the run.
+If the process dies, or the rank or a Stream's transform changes, the Reader starts a new one, and sends it what it
+needs to continue the run.
 
 Terms used in this file:
 
@@ -38,6 +39,7 @@ from .._options.request import Request
 from .._random.seeds import ThreadWarning
 from .._running.lifetime import Lifetime
 from .._running.ranks import Ranks, local_ranks, ranks_sharing_cores
+from .._transforms.state_checks.epochs import StaleCopyDetector
 from .._transforms.streams.stream_worker import TransformSpec
 from .._workers.outputs.errors import Failure
 from .bookmarks import Bookmarks, add_own_flag
@@ -70,6 +72,7 @@ class Reader:
     # Without workers, a LocalJobRunner runs the Stream transforms in this process, one per reader process. This list
     # keeps them alive, since feed.in_loop is only a weak reference.
     _in_loop: Sequence[LocalJobRunner] = ()
+    _transform_watch: StaleCopyDetector | None = None  # detects changes to the Stream transforms since they started
 
     def __init__(self, source: Source, request: Request, ranks: Ranks, tensors: bool, timeout: float) -> None:
         self.source = source
@@ -96,6 +99,7 @@ class Reader:
             "_close": None,
             "_layout": None,
             "_in_loop": (),
+            "_transform_watch": None,
         }
         del state["lifetime"], state["thread_warning"]
         return state
@@ -132,12 +136,16 @@ class Reader:
                 return
             if was_resized:
                 self.adopted = None  # forget the run's history, which describes the old rows
-            self._stop_prefetching()
-            is_still_in_use = bool(self.feed.streams)  # an iteration has an open queue in the old process
-            if not is_still_in_use:
-                self._close()  # stops the old process
-            self.feed = None
+            self._release_process(self.feed)
         self._start_process()
+
+    def _release_process(self, feed: Feed) -> None:
+        """Give up the current reader process, and stop it unless an iteration still uses it."""
+        self._stop_prefetching()
+        is_still_in_use = bool(feed.streams)  # an iteration has an open queue in the old process
+        if not is_still_in_use:
+            self._close()  # stops the old process
+        self.feed = None
 
     def calls(self) -> Calls:
         """Return the connection for sending requests to the reader process."""
@@ -192,6 +200,7 @@ class Reader:
         self.lifetime.register(feed, release=_stop_process, wake=lambda each: each.process.kill())
         self.lifetime.register(self, Reader._forget_transforms)
         self._is_new = True
+        self._transform_watch = None
         if feed.table["streams"] and self._bookmarks is None:
             self._bookmarks = Bookmarks()
         self._create_layout()
@@ -296,6 +305,9 @@ class Reader:
         finally:
             if queue is not None:
                 feed.end(queue)
+            # A transform in this process has seen the changes made during the iteration, and may have made them itself.
+            if self.feed is feed and feed.in_loop() is not None and feed.alive():
+                self._watch_transforms()
 
     def _take_prefetched_queue(self, feed: Feed, epoch: int, first_batch: int) -> BatchQueue | None:
         """Return the queue of prefetched batches if it starts at the given batch. If not, close it and return None."""
@@ -417,6 +429,12 @@ class Reader:
     def begin_stream_iteration(self, epoch: int, first_batch: int, workers: Workers) -> None:
         """Seek a Stream to the given batch. If it has transforms, start them, and wait for their output columns."""
         feed = self.ensure_ready()
+        if self._must_reload_transforms(feed, first_batch):
+            # New workers are not enough, because the process has buffered rows from the old transform. A new process
+            # continues as after a resume, so it also checks whether the change needs allow_changes.
+            self.bookmarks(epoch, first_batch)  # caches them for the new process
+            self._release_process(feed)
+            feed = self.ensure_ready()
         is_new_process = self._is_new
         if self._bookmarks is not None and is_new_process:
             self._restore_bookmarks(feed, self._bookmarks, epoch, first_batch)
@@ -434,6 +452,27 @@ class Reader:
             return
         # Raising outside the except block avoids exception chaining, and pop() avoids a reference cycle.
         raise errors.pop()
+
+    def _must_reload_transforms(self, feed: Feed, first_batch: int) -> bool:
+        """Report whether an iteration from first_batch needs a new process, because a Stream's transform has changed.
+
+        Raise ValueError if the change cannot be applied at that batch.
+        """
+        missed = None if self._transform_watch is None else self._transform_watch.missed_change()
+        if missed is None:
+            return False
+        # The batches of an optimizer step take their rows out of order, so new rows could repeat some of them.
+        is_within_step = first_batch % self.accumulation() != 0
+        if is_within_step and self.request.get("AllowChanges"):  # otherwise, Go rejects any new rows
+            if missed.is_certain:
+                raise ValueError(
+                    "A Stream's transform cannot change in the middle of an optimizer step, but "
+                    f"{missed.change.describe()} changed after {first_batch} batches. Change it after a multiple of "
+                    f"accumulation={self.accumulation()} batches."
+                )
+            return False
+        has_copies = feed.in_loop() is None  # workers would never see the change, so even a doubt needs a restart
+        return missed.is_certain or has_copies
 
     def _restore_bookmarks(self, feed: Feed, bookmarks: Bookmarks, epoch: int, first_batch: int) -> None:
         """Send a Stream's cached file positions to a new reader process, so that it need not reread earlier rows."""
@@ -476,6 +515,12 @@ class Reader:
         if feed.workers is None:  # workers are not wanted or could not start, so run the transforms in this process
             still_needed = [each for each in self._in_loop if each.is_reader_alive()]
             self._in_loop = [*still_needed, LocalJobRunner(source.transforms, feed, self.thread_warning)]
+        self._watch_transforms()
+
+    def _watch_transforms(self) -> None:
+        """Record the current state of the Stream transforms, for _must_reload_transforms."""
+        functions = {f"transform {number}": each.function for number, each in enumerate(self.source.transforms)}
+        self._transform_watch = StaleCopyDetector.watch_code(lambda: functions)
 
     def _next_stream_batch(
         self, feed: Feed, bookmarks: Bookmarks, epoch: int, numbers: Iterator[int], queue: BatchQueue

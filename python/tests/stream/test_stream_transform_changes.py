@@ -1,0 +1,188 @@
+"""Tests for a Stream whose transform the program changes between two iterations."""
+
+import json
+from itertools import islice
+
+import pytest
+
+from shardfeed import Loader, Stream, consumed
+
+ROWS = 200
+FACTOR = 1.0
+WORKERS = [{"num_workers": 0}, {"num_workers": 1}, {"num_workers": 1, "persistent_workers": False}]
+
+
+@pytest.fixture(scope="module")
+def corpus(tmp_path_factory):
+    folder = tmp_path_factory.mktemp("corpus")
+    for file in range(2):
+        ids = range(file * ROWS // 2, (file + 1) * ROWS // 2)
+        (folder / f"{file}.jsonl").write_text("".join(json.dumps({"id": i}) + "\n" for i in ids))
+    return folder
+
+
+class Tag:
+    def __init__(self, tag):
+        self.tag = tag
+        self.note = ""
+
+    def __call__(self, row):
+        return {"id": row["id"], "tag": self.tag}
+
+
+def tag_with_global(row):
+    return {"id": row["id"], "tag": FACTOR}
+
+
+def make_loader(corpus, transform, length=40, **options):
+    return Loader(Stream(corpus, transform, length, lanes=2, window=50), 4, as_="numpy", **options)
+
+
+def column(batches, name):
+    return [value for batch in batches for value in batch[name].tolist()]
+
+
+@pytest.mark.parametrize("options", WORKERS)
+def test_changed_attribute_applies_from_first_row_of_next_epoch(corpus, options):
+    transform = Tag(0.0)
+    loader, unchanged = make_loader(corpus, transform, **options), make_loader(corpus, Tag(0.0), num_workers=0)
+    for epoch in range(3):
+        transform.tag = float(epoch)
+        batches = list(loader)
+        assert column(batches, "tag") == [epoch] * 40
+        assert column(batches, "id") == column(unchanged, "id")
+    assert consumed([loader.state_dict()]) == consumed([unchanged.state_dict()])
+
+
+@pytest.mark.parametrize("workers", [0, 1])
+def test_changed_global_applies_to_next_iteration_over_endless_stream(corpus, workers, monkeypatch):
+    loader = make_loader(corpus, tag_with_global, None, num_workers=workers, accumulation=2)
+    first = list(islice(loader, 3))
+    monkeypatch.setitem(globals(), "FACTOR", 2.0)
+    second = list(islice(loader, 3))
+    assert column(first + second, "tag") == [1] * 12 + [2] * 12
+    unchanged = make_loader(corpus, tag_with_global, None, num_workers=0, accumulation=2)
+    assert column(first + second, "id") == column(islice(unchanged, 6), "id")
+
+
+def test_epoch_that_is_read_again_uses_changed_transform(corpus):
+    transform = Tag(0)
+    loader = make_loader(corpus, transform, num_workers=1)
+    for transform.tag in range(3):
+        assert column(loader.epoch(0), "tag") == [transform.tag] * 40
+
+
+@pytest.mark.parametrize("workers", [0, 1])
+def test_change_to_rows_of_current_window_needs_allow_changes(corpus, workers):
+    transform = Tag(0)
+    loader = make_loader(corpus, transform, num_workers=workers)
+    list(loader)
+    transform.tag = 1
+    with pytest.raises(ValueError, match="has changed.*allow_changes"):
+        list(loader)
+
+
+@pytest.mark.filterwarnings("ignore:.*produces different rows")
+@pytest.mark.parametrize("world_size", [1, 2])
+@pytest.mark.parametrize("accumulation", [1, 3])
+def test_allowed_change_repeats_no_row(corpus, world_size, accumulation):
+    ids = []
+    for rank in range(world_size):
+        transform = Tag(0)
+        options = {"rank": rank, "world_size": world_size, "accumulation": accumulation}
+        loader = make_loader(corpus, transform, None, num_workers=1, allow_changes=True, **options)
+        for transform.tag in range(3):
+            batches = list(islice(loader, 6))
+            assert column(batches, "tag") == [transform.tag] * 24
+            ids += column(batches, "id")
+    assert len(set(ids)) == len(ids)
+
+
+def test_change_within_optimizer_step_is_an_error(corpus):
+    transform = Tag(0)
+    loader = make_loader(corpus, transform, None, num_workers=0, allow_changes=True, accumulation=3)
+    list(islice(loader, 5))
+    transform.tag = 1
+    with pytest.raises(ValueError, match="middle of an optimizer step.*tag changed after 5 batches"):
+        next(iter(loader))
+
+
+def test_change_that_affects_no_row_keeps_the_rows(corpus):
+    transform = Tag(0)
+    loader, unchanged = make_loader(corpus, transform, num_workers=1), make_loader(corpus, Tag(0), num_workers=0)
+    for transform.note in "abc":
+        assert column(loader, "id") == column(unchanged, "id")
+
+
+class Counting(Tag):
+    calls = 0
+
+    def __call__(self, row):
+        self.calls += 1
+        return super().__call__(row)
+
+
+class Caching(Tag):
+    def __init__(self, tag):
+        super().__init__(tag)
+        self.cache = {}
+
+    def __call__(self, row):
+        return self.cache.setdefault(row["id"], super().__call__(row))
+
+
+class LazyModel(Tag):
+    model = None
+
+    def __call__(self, row):
+        if self.model is None:
+            vars(self).update(model=Tag(self.tag))  # an assignment that does not show in the source
+        return self.model(row)
+
+
+class Tokenizing:
+    """Calls a fast tokenizer, which stores the truncation and padding of its latest call."""
+
+    def __init__(self, tag):
+        tokenizers, transformers = map(pytest.importorskip, ["tokenizers", "transformers"])
+        model = tokenizers.Tokenizer(tokenizers.models.WordLevel({"a": 0}, unk_token="a"))
+        self.tokenizer = transformers.PreTrainedTokenizerFast(tokenizer_object=model, pad_token="a")
+
+    def __call__(self, row):
+        return {"ids": self.tokenizer("a", truncation=True, padding="max_length", max_length=2)["input_ids"]}
+
+
+@pytest.mark.filterwarnings("ignore:.*is stateful")
+@pytest.mark.parametrize("kind", [Tag, Counting, Caching, LazyModel, Tokenizing])
+@pytest.mark.parametrize("workers", [0, 1])
+def test_transform_that_only_changes_itself_keeps_the_reader_process(corpus, kind, workers):
+    loader = make_loader(corpus, kind(0), num_workers=workers)
+    list(loader)
+    process = loader._feed.process
+    list(loader)
+    list(islice(loader, 2))
+    list(loader)
+    assert loader._feed.process is process
+
+
+def test_without_workers_training_loop_may_change_global_at_each_step(corpus, monkeypatch):
+    monkeypatch.setitem(globals(), "FACTOR", 0)
+    loader, unchanged = (make_loader(corpus, each, num_workers=0) for each in (tag_with_global, Tag(0)))
+    for _ in range(3):
+        ids = []
+        for batch in loader:
+            globals()["FACTOR"] += 1
+            ids += batch["id"].tolist()
+        assert ids == column(unchanged, "id")
+
+
+@pytest.mark.filterwarnings("ignore:.*produces different rows")
+@pytest.mark.parametrize("length", [40, None])
+def test_state_saved_after_allowed_change_resumes_exactly(corpus, length):
+    transform = Tag(0)
+    loader = make_loader(corpus, transform, length, num_workers=1, allow_changes=True)
+    for transform.tag in range(2):
+        list(loader if length else islice(loader, 10))
+    resumed = make_loader(corpus, transform, length, num_workers=0)
+    resumed.load_state_dict(loader.state_dict())
+    assert column(islice(resumed, 10), "id") == column(islice(loader, 10), "id")
