@@ -5,6 +5,7 @@ from __future__ import annotations
 import sys
 import zlib
 from collections.abc import Iterator
+from functools import partial
 from typing import Any
 
 import numpy
@@ -129,6 +130,39 @@ def on_gather(original: Function, *args: object, **kwargs: object) -> object:
     return accelerate.utils.recursively_apply(current.remove_padding, gathered)
 
 
+@around
+def on_evaluation_loop(original: Function, trainer: Any, dataloader: object, *args: object, **kwargs: object) -> object:
+    """Wrap Trainer.evaluation_loop so that eval_loss weighs each of a Loader's batches by its rows, without padding.
+
+    Trainer itself counts every loss per_device_eval_batch_size times. The loss is the first value that it gathers after
+    prediction_step. That method is replaced on the instance, because subclasses override it.
+    """
+    if not is_loader(dataloader) or _gradient_state() is None:
+        return original(trainer, dataloader, *args, **kwargs)
+    predict = trainer.prediction_step
+    had_own_step = "prediction_step" in vars(trainer)
+
+    def prediction_step(*args: object, **kwargs: object) -> object:
+        outputs = predict(*args, **kwargs)
+        if outputs[0] is not None:
+            trainer.gather_function = partial(gather_loss, trainer.gather_function)
+        return outputs
+
+    def gather_loss(gather: Function, repeated_loss: Any) -> object:
+        trainer.gather_function = gather
+        current = _gradient_state().active_dataloader
+        return current.gather_loss(repeated_loss) if isinstance(current, ActiveIteration) else gather(repeated_loss)
+
+    trainer.prediction_step = prediction_step
+    try:
+        return original(trainer, dataloader, *args, **kwargs)
+    finally:
+        if had_own_step:
+            trainer.prediction_step = predict
+        else:
+            del trainer.prediction_step
+
+
 class ActiveIteration:
     """One iteration over a Loader. As a context manager, it registers itself as Accelerate's active dataloader.
 
@@ -170,6 +204,17 @@ class ActiveIteration:
         self._first_request = None
         if self._state is not None and self._state.initialized:
             self._state._remove_dataloader(self)
+
+    def gather_loss(self, loss: Any) -> Any:
+        """Gather the mean of `loss` from all ranks, and repeat it for each of the rank's rows that is not padding."""
+        loss = loss.float().mean()
+        own = sys.modules["torch"].stack([loss, loss.new_tensor(len(self.step.samples) - self.step.padded)])
+        losses, counts = sys.modules["accelerate"].utils.gather(own).reshape(-1, 2).T
+        rows = [(position, rank) for rank, count in enumerate(counts.tolist()) for position in range(int(count))]
+        ranks_take_turns = self.world_size == len(counts) and not (self._slots or self._buckets)
+        if ranks_take_turns:  # match the order that remove_padding gives to the predictions
+            rows.sort()
+        return losses[[rank for _, rank in rows]]
 
     def remove_padding(self, gathered: Any) -> Any:
         """Remove the padding rows from a tensor or list gathered from all ranks, and restore the sampling order.

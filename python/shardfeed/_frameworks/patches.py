@@ -314,6 +314,22 @@ _TRAINER_SAVES = Feature(
     category=ResumeWarning,
 )
 
+_TRAINER_EVALUATES = Feature(
+    ("transformers",),
+    "With a Loader, Trainer's eval_loss may give too much weight to padding and to short batches",
+    module=TRAINER,
+    patches=[
+        Patch(
+            "trainer:Trainer",
+            "evaluation_loop",
+            "self dataloader description",
+            accelerate.on_evaluation_loop,
+            "It gives the losses of all batches the same weight.",
+            needs={"trainer:Trainer": "gather_function prediction_step"},
+        ),
+    ],
+)
+
 # Hugging Face image processors. _deferred/processors.py intercepts these functions and each processor's preprocess
 # method.
 
@@ -737,6 +753,7 @@ FOR_LOADER = [
     _ACCELERATE_GATHERS,
     _ACCELERATE_SAVES,
     _TRAINER_SAVES,
+    _TRAINER_EVALUATES,
     _LIGHTNING_RESUMES_LOADER,
     _LIGHTNING_GATHERS,
     _FABRIC_GATHERS,

@@ -49,6 +49,10 @@ def test_loader_with_hugging_face_trainer(run):
     assert "'eval_rows': 151" in run("on_trainer.py", "torch", "accelerate", "transformers")
 
 
+def test_eval_loss_of_hugging_face_trainer_weighs_rows_equally(run):
+    assert "all losses are right" in run("on_trainer_loss.py", "torch", "accelerate", "transformers")
+
+
 @pytest.mark.parametrize("scenario", scenarios_of("on_changes.py"))
 def test_resume_with_changed_mixture_or_world_size(launch, tmp_path, scenario):
     launch.check_scenario(tmp_path, scenario, "on_changes.py", "torch", "accelerate", "transformers", "lightning")
