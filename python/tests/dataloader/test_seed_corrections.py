@@ -5,6 +5,7 @@ says which of those must be equal.
 """
 
 import json
+import multiprocessing
 import random
 import time
 from functools import partial
@@ -275,12 +276,33 @@ def test_restart_at_later_epoch_keeps_seeds_of_that_epoch(workers, reseeds):
     assert batches_to_lists(rest) == expected
 
 
-def test_fixed_seed_of_automatic_workers_warns():
-    loader = DataLoader(Noisy(ROWS), 2, num_workers="auto", worker_init_fn=lambda _: numpy.random.seed(1))
-    list(loader)
-    with pytest.warns(UserWarning, match="fixed noise.*Set num_workers to a number"):
-        list(loader)
-    list(loader)
+@pytest.mark.parametrize("program", [fixed_workers, fixed_workers_of_new_loaders, views_that_share_numpy])
+def test_automatic_workers_keep_noise_that_worker_init_fn_fixes(program):
+    iterations = run(program, num_workers="auto")
+    assert equalities(iterations) == equalities(run(program, data.DataLoader, num_workers=2))
+    assert iterations == run(program, num_workers=2)
+
+
+def test_fixed_noise_does_not_depend_on_which_automatic_worker_builds_first_batch():
+    def read(kind, slow_workers):
+        def init(worker):
+            if worker == slow_worker:
+                has_batch.wait(10)  # lets the other worker take the first batch, unless there is only one
+            fix_numpy(worker)
+
+        def collate(samples):
+            has_batch.set()
+            return data.default_collate(samples)
+
+        loader = kind(Noisy(ROWS), 2, collate_fn=collate, worker_init_fn=init, multiprocessing_context="fork")
+        iterations = []
+        for slow_worker in slow_workers:  # noqa: B007
+            has_batch = multiprocessing.get_context("fork").Event()
+            iterations.append(batches_to_lists(loader))
+        return iterations
+
+    expected = run(partial(read, slow_workers=[None] * 3), num_workers=2)
+    assert run(partial(read, slow_workers=[0, 1, 0]), num_workers="auto") == expected
 
 
 def train(loaders, is_together, reseeds, checkpoint=None, save_at=None):

@@ -123,8 +123,7 @@ class MapIteration:
         if result.first is None or self._has_corrected_seeds or not is_early:
             return False
         self._has_corrected_seeds = True
-        corrector, has_auto_workers = self._position.seed_corrector, self._position.times.pacer.settings.auto
-        self.record.seed_history = corrector.correct(self, self._samplers, task, result.first, has_auto_workers)
+        self.record.seed_history = self._position.seed_corrector.correct(self, self._samplers, task, result.first)
         reseeded = self.reseed(task)
         has_changed = (reseeded.key, reseeded.other_keys) != (task.key, task.other_keys)
         if has_changed and result.native is not None:  # a reader reports its self-checks and their warnings only once

@@ -30,7 +30,7 @@ from ..._workers.outputs.errors import Failure
 from ..._workers.read_ahead.report import ReadAheadReport
 from ..._workers.read_ahead.scheduler import Scheduler
 from ..._workers.tasks.context import CONTROL_BATCH_BUILT, Status, WorkerContext, prepare_worker
-from ..seeding.first_batch import FirstBatch
+from ..seeding.first_batch import FirstBatch, publish_origins
 from ..state.allowed_rows import AllowedRows
 from ..state.record import Mark
 from .collating import shared_memory_collator
@@ -132,6 +132,8 @@ class ReaderSpec:
             to_reseed=to_reseed,
         )
         reader = self._create_reader(context, generator_watch)
+        if self.init is not None:
+            publish_origins(context.status)
         read = reader if to_reseed is None else partial(_read_with_reseeding, reader, to_reseed)
         return partial(_read_after_control_batch, read, context.status) if self.recovery.restart_workers else read
 

@@ -25,7 +25,6 @@ import weakref
 from collections.abc import Callable
 from typing import Protocol
 
-from ..._base.warning import warn
 from ..._data.holdout import unwrap_subsets
 from ..state.fingerprint import dataset_checksum
 from ..state.record import Record
@@ -40,11 +39,6 @@ _GENERATORS = "random", "numpy", "torch"
 _MAX_SEEN = 16  # the number of other loaders to remember
 _MAX_PAST = 8  # the number of iterations that each loader remembers
 _MAX_AHEAD = 1  # how many batches one loader may be ahead of another that is read together with it
-_NOISE_NOT_FIXED = (
-    "worker_init_fn sets the same seed for each iteration over this dataset (for example, to evaluate with fixed "
-    "noise), but this iteration uses different random numbers than an earlier one, because the number of workers is "
-    '"auto". Set num_workers to a number, and do not pass --workers=auto.'
-)
 
 _seen: list[_SeenIteration] = []  # the latest iteration of each loader in this process
 _clock = itertools.count()  # orders the iterations of all loaders
@@ -67,8 +61,6 @@ class SeedCorrector:
         self.is_resumed = False
         self._compared_at: int | None = None  # the _clock at the last comparison, unless a state was loaded since
         self._has_compared_ranks = False
-        self._auto_origins: dict[tuple[str, str, int], int] = {}  # base seeds, by rows, generator and origin
-        self._has_warned = False
 
     def load(self, saved: Record, samplers: SamplerStack, rank: int, world_size: int) -> None:
         """Continue with the corrections and the history of a saved run."""
@@ -87,18 +79,14 @@ class SeedCorrector:
             self.history = self.history._replace(reused={})
         return self.history
 
-    def correct(
-        self, iteration: Iteration, samplers: SamplerStack, task: BatchTask, batch: FirstBatch, has_auto_workers: bool
-    ) -> SeedHistory:
+    def correct(self, iteration: Iteration, samplers: SamplerStack, task: BatchTask, batch: FirstBatch) -> SeedHistory:
         """Return the history with which an iteration must continue, given its first batch that used random numbers."""
         record = iteration.record
         assert record.key is not None
         history = record.seed_history or SeedHistory(record.base_seed)
         rows = f"{iteration.shard} {task.number} {task.checksum} {dataset_checksum(samplers.dataset)}"
         origins = batch.origins
-        if has_auto_workers and iteration.setup.has_worker_init:
-            self._warn_if_workers_repeat(rows, batch, record.base_seed)
-        if record.workers and (has_auto_workers or not iteration.setup.has_worker_init):
+        if record.workers and not iteration.setup.has_worker_init:
             origins = {}  # use the base seed, which is the same whichever worker has built the batch
         current = PastIteration(rows, bool(record.workers), record.base_seed, origins, SeedKey(*record.key), {})
         # In the middle of a resumed iteration or of the life of persistent workers, PyTorch's states are unknown.
@@ -109,18 +97,6 @@ class SeedCorrector:
             history = _compare_with_ranks(history, current, batch.used, record.rank, samplers)
         self.history = history
         return history
-
-    def _warn_if_workers_repeat(self, rows: str, batch: FirstBatch, base_seed: int) -> None:
-        """Warn if worker_init_fn has seeded automatic workers as in an earlier iteration.
-
-        Any of these workers may build the first batch, so a correction from its states would depend on timing.
-        """
-        base_seeds = {
-            self._auto_origins.setdefault((rows, name, batch.origins[name]), base_seed) for name in batch.used
-        }
-        if base_seeds != {base_seed} and not self._has_warned:
-            self._has_warned = True
-            warn(_NOISE_NOT_FIXED)
 
     def _compare_with_earlier(
         self, history: SeedHistory, current: PastIteration, used: frozenset[str], iteration: Iteration

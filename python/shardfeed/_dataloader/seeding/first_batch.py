@@ -6,10 +6,12 @@ A "generator" is one of the global random number generators, which are named "ra
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import NamedTuple
 
 from ..._random.states import States, checksums, get_states
 from ..._workers.inspection.generators import rngs_used_since
+from ..._workers.tasks.context import INITIAL_RNG_STATES, Status
 from . import augmenters
 
 MAX_BATCHES = 8  # the number of batches to watch for the use of random numbers
@@ -20,6 +22,18 @@ class FirstBatch(NamedTuple):
 
     used: frozenset[str]  # the names of the generators that the batch used
     origins: dict[str, int]  # for every generator, a checksum of the state that it would have had in PyTorch
+
+
+def publish_origins(status: Status) -> None:
+    """Write checksums of the generators to a worker's status array. Call this right after worker_init_fn."""
+    for index, checksum in enumerate(checksums(get_states()).values(), INITIAL_RNG_STATES.start):
+        status[index] = checksum
+
+
+def published_origins(status: Sequence[int]) -> dict[str, int]:
+    """Return the checksums that publish_origins has written to `status`, or {} if there are none."""
+    values = status[INITIAL_RNG_STATES]
+    return dict(zip(States._fields, values)) if any(values) else {}
 
 
 class FirstBatchFinder:

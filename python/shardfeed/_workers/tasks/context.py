@@ -35,8 +35,9 @@ USED_FILE = (
     8  # the number of an inherited file that the worker has read, counted from 1 (monitoring/inherited_files.py)
 )
 CONTROL_BATCH_BUILT = 9  # nonzero if the worker has built its batch without the suspect rows (restarting_pool.py)
+INITIAL_RNG_STATES = slice(10, 13)  # checksums of the global generators after worker_init_fn, or zeros (first_batch.py)
 
-STATUS_BYTES = 10 * 8
+STATUS_BYTES = 13 * 8
 NO_ROW = -1
 STARTING = -1
 IDLE = -2
