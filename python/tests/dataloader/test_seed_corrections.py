@@ -105,6 +105,15 @@ def views_with_equal_generators(kind):
     )
 
 
+def views_with_equal_generators_in_turn(kind):
+    loaders = [kind(Noisy(ROWS), 2, shuffle=True, generator=torch.Generator().manual_seed(1)) for _ in "abc"]
+    iterations = []
+    for loader in loaders * 2:
+        iterations.append(batches_to_lists(loader))
+        random.random(), numpy.random.random(), torch.rand(1)  # as a training step does
+    return iterations
+
+
 def views_that_share_numpy(kind):
     return read_together(*(sharded(kind, worker_init_fn=fix_numpy) for _ in "ab"))
 
@@ -164,6 +173,7 @@ PROGRAMS = {
     "views in turn": views_in_turn,
     "views in turn after a peek": views_in_turn_after_peek,
     "views with equal generators": views_with_equal_generators,
+    "views with equal generators in turn": views_with_equal_generators_in_turn,
     "views that share numpy": views_that_share_numpy,
     "a new loader for each view": new_loader_for_each_view,
     "fixed noise": evaluate_with_seeds,

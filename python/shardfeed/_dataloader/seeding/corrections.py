@@ -201,13 +201,14 @@ class _SeenIteration:
 
     def differs_in_pytorch(self, current: PastIteration, name: str) -> bool:
         """Report whether PyTorch would give this iteration and `current` different numbers from a generator."""
-        if current.has_workers:
-            return not self.past.has_same_origin(current, name)
-        return not self.is_restarted_by(current)  # otherwise, one loader advances the generators for the other
+        if not self.past.has_same_origin(current, name):
+            return True
+        # Without workers, one loader advances the generators for the other, unless the program reseeds in between.
+        return not current.has_workers and not self.is_restarted_by(current)
 
     def repeats_in_pytorch(self, current: PastIteration, name: str) -> bool:
         """Report whether `current` must get this iteration's numbers from a generator, as it would in PyTorch."""
-        if self.differs_in_pytorch(current, name) or not self.past.has_same_origin(current, name):
+        if self.differs_in_pytorch(current, name):
             return False
         # A program that reseeds and starts a new loader at a later epoch is resuming, and needs that epoch's seeds.
         earlier_key, key = self.past.default_key, current.default_key
