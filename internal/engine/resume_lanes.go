@@ -25,7 +25,7 @@ import (
 // restorePositions sets each stream's starting read position from the saved checkpoint, for a run that continues at
 // resumeAt. Unless cfg.AllowChanges is set, it returns an error if a stream has changed and the checkpoint lacks its
 // file positions.
-func (s *streamPlan) restorePositions(saved streamCursor, resumeAt sampler.Cursor, cfg Config) error {
+func (s *streamPlan) restorePositions(saved streamCursor, resumeAt sampler.Cursor, isMidStep bool, cfg Config) error {
 	s.loaded = saved.bookmarks
 	if saved.coversAllRanks() { // every rank has reported its changes, so none can be unnoticed
 		s.loaded.PossiblyChanged = nil
@@ -42,6 +42,7 @@ func (s *streamPlan) restorePositions(saved streamCursor, resumeAt sampler.Curso
 			Coverage:         saved.bookmarkCoverage(id),
 			Passed:           passed[id],
 			Reached:          reached[id],
+			IsMidStep:        isMidStep,
 			LaneCountChanges: len(s.Sources[id].EarlierLanes),
 			OwnLanesOnly:     ownOnly,
 			AllowChanges:     cfg.AllowChanges,

@@ -56,7 +56,7 @@ func (r resumer) resumeWithStreams(c sampler.Cursor) (*samplingPlan, sampler.Cur
 	if err != nil {
 		return nil, c, err
 	}
-	err = continued.stream.restorePositions(saved, at, r.cfg)
+	err = continued.stream.restorePositions(saved, at, r.isMidStep && at.Epoch == c.Epoch, r.cfg)
 	return continued, at, err
 }
 

@@ -26,6 +26,8 @@ type ResumeState struct {
 	Passed, Reached []int
 	// SkippedSteps indicates that the program has skipped steps since the bookmarks were saved.
 	SkippedSteps bool
+	// IsMidStep indicates that the run continues between two batches of an optimizer step.
+	IsMidStep bool
 
 	// The rank reads the lanes from FirstLane to EndLane-1.
 	FirstLane, EndLane int

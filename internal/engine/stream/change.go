@@ -8,6 +8,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/shardfeed/shardfeed/internal/base/fault"
 	"github.com/shardfeed/shardfeed/internal/engine/bookmark"
 )
 
@@ -36,6 +37,10 @@ func (s *Stream) runChangeCheck(ctx context.Context, set *laneSet, check *change
 	lane, anyDiffers := compared.firstDifferingLane()
 	outcome := resumeOutcome{rowsDiffer: anyDiffers}
 	switch {
+	case anyDiffers && state.IsMidStep:
+		// The bookmarks cover the whole step, so a restarted lane has no rows for the step's remaining batches.
+		return fault.Optionf("pipeline: stream %s produces different rows than before, but it cannot change in the middle of an "+
+			"optimizer step; undo the change until that step is complete", s.name)
 	case anyDiffers:
 		// A restart is exact if the bookmarks are complete and up to date. Otherwise it is approximate, and
 		// needs AllowChanges.

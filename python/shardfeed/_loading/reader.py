@@ -429,7 +429,7 @@ class Reader:
     def begin_stream_iteration(self, epoch: int, first_batch: int, workers: Workers) -> None:
         """Seek a Stream to the given batch. If it has transforms, start them, and wait for their output columns."""
         feed = self.ensure_ready()
-        if self._must_reload_transforms(feed, first_batch):
+        if self._must_reload_transforms(feed):
             # New workers are not enough, because the process has buffered rows from the old transform. A new process
             # continues as after a resume, so it also checks whether the change needs allow_changes.
             self.bookmarks(epoch, first_batch)  # caches them for the new process
@@ -453,23 +453,10 @@ class Reader:
         # Raising outside the except block avoids exception chaining, and pop() avoids a reference cycle.
         raise errors.pop()
 
-    def _must_reload_transforms(self, feed: Feed, first_batch: int) -> bool:
-        """Report whether an iteration from first_batch needs a new process, because a Stream's transform has changed.
-
-        Raise ValueError if the change cannot be applied at that batch.
-        """
+    def _must_reload_transforms(self, feed: Feed) -> bool:
+        """Report whether an iteration needs a new process, because a Stream's transform has changed."""
         missed = None if self._transform_watch is None else self._transform_watch.missed_change()
         if missed is None:
-            return False
-        # The batches of an optimizer step take their rows out of order, so new rows could repeat some of them.
-        is_within_step = first_batch % self.accumulation() != 0
-        if is_within_step and self.request.get("AllowChanges"):  # otherwise, Go rejects any new rows
-            if missed.is_certain:
-                raise ValueError(
-                    "A Stream's transform cannot change in the middle of an optimizer step, but "
-                    f"{missed.change.describe()} changed after {first_batch} batches. Change it after a multiple of "
-                    f"accumulation={self.accumulation()} batches."
-                )
             return False
         has_copies = feed.in_loop() is None  # workers would never see the change, so even a doubt needs a restart
         return missed.is_certain or has_copies

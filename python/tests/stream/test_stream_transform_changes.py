@@ -98,13 +98,34 @@ def test_allowed_change_repeats_no_row(corpus, world_size, accumulation):
     assert len(set(ids)) == len(ids)
 
 
-def test_change_within_optimizer_step_is_an_error(corpus):
+@pytest.mark.parametrize("resumes", [False, True])
+def test_change_within_optimizer_step_is_an_error_until_it_is_undone(corpus, resumes):
     transform = Tag(0)
-    loader = make_loader(corpus, transform, None, num_workers=0, allow_changes=True, accumulation=3)
-    list(islice(loader, 5))
+    options = {"num_workers": 0, "allow_changes": True, "accumulation": 3}
+    loader = make_loader(corpus, transform, None, **options)
+    ids = column(islice(loader, 5), "id")
     transform.tag = 1
-    with pytest.raises(ValueError, match="middle of an optimizer step.*tag changed after 5 batches"):
+    if resumes:
+        state, loader = loader.state_dict(), make_loader(corpus, transform, None, **options)
+        loader.load_state_dict(state)
+    with pytest.raises(ValueError, match="cannot change in the middle of an optimizer step"):
         next(iter(loader))
+    transform.tag = 0
+    ids += column(islice(loader, 4), "id")
+    assert ids == column(islice(make_loader(corpus, Tag(0), None, **options), 9), "id")
+
+
+@pytest.mark.filterwarnings("ignore:.*produces different rows")
+@pytest.mark.parametrize("batches", [1, 2, 4])
+def test_changed_stream_resumes_within_later_optimizer_step(corpus, batches):
+    transform = Tag(0)
+    options = {"num_workers": 0, "allow_changes": True, "accumulation": 3}
+    loader, resumed = (make_loader(corpus, transform, None, **options) for _ in range(2))
+    list(islice(loader, 6))
+    transform.tag = 1
+    list(islice(loader, batches))
+    resumed.load_state_dict(loader.state_dict())
+    assert column(islice(resumed, 9), "id") == column(islice(loader, 9), "id")
 
 
 def test_change_that_affects_no_row_keeps_the_rows(corpus):
