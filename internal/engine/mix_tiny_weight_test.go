@@ -152,6 +152,7 @@ func TestResumeWithLessThanOneRowPerEpoch(t *testing.T) {
 		"streaming":         {mixture, "streaming", false},
 		"fixed draw":        {mixture.Select([]int{0, 1, 2, 3, 4, 5, 6, 7}), "shuffled", false},
 		"one row per epoch": {engine.Mix(sources, []float64{8, 7, 1}, 16), "shuffled", false},
+		"one and a half":    {engine.Mix(sources, []float64{16, 13, 3}, 16), "shuffled", false},
 	} {
 		cfg := engine.Config{GlobalBatch: 8, Order: c.order}
 		all, _ := readIDsFrom(t, openDataset(t, c.data, cfg), sampler.Cursor{}, 43)

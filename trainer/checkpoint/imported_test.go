@@ -1,6 +1,7 @@
 package checkpoint
 
 import (
+	"context"
 	"math"
 	"os"
 	"path/filepath"
@@ -9,7 +10,10 @@ import (
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/trainer"
+	"github.com/shardfeed/shardfeed/trainer/internal/modelstate"
 	"github.com/shardfeed/shardfeed/trainer/nn"
+	"github.com/shardfeed/shardfeed/trainer/optim"
+	"github.com/shardfeed/shardfeed/trainer/ranks/local"
 )
 
 // Weights from PyTorch expect true to be 1, whereas those of a release before v0.13.0 expect 1/255. A file that may be
@@ -68,5 +72,36 @@ func TestBooleansRequireWeightsOfKnownOrigin(t *testing.T) {
 		if c.want != 1 {
 			expect(batch.Values("input", []uint8{51}, 1), 0.2)
 		}
+	}
+}
+
+// A checkpoint from before the first update contains the imported weights, so it says nothing about their origin.
+func TestImportedWeightsRejectBooleansAfterResumingAtStepZero(t *testing.T) {
+	weights := []trainer.Tensor{{Name: "fc.weight", Shape: []int{1, 1}, Data: []float32{1}}, {Name: "fc.bias", Shape: []int{1}, Data: []float32{0}}}
+	modelstate.MarkImported(weights)
+	model := &nn.Regressor{Net: []nn.Layer{&nn.Linear{Name: "fc", In: 1, Out: 1}}}
+	if err := trainer.Load(model, weights); err != nil {
+		t.Fatal(err)
+	}
+	b, err := batch.From(batch.Step{Samples: []int{0}}, batch.Values("input", []bool{true}, 1))
+	if err != nil {
+		t.Fatal(err)
+	}
+	err = local.Spawn(t.Context(), 1, func(ctx context.Context, g *local.Group) error {
+		ddp, err := trainer.New(ctx, g, model, &optim.SGD{LR: optim.Constant(0.1)}, trainer.Config{})
+		if err != nil {
+			return err
+		}
+		saved, err := ddp.Save()
+		if err != nil {
+			return err
+		}
+		return ddp.Restore(ctx, 0, saved)
+	}).Wait()
+	if err != nil {
+		t.Fatal(err)
+	}
+	if y, err := model.Predict(t.Context(), b, nil); err == nil || !strings.Contains(err.Error(), "contains booleans") {
+		t.Errorf("Predict = %v, %v, want an error about the booleans", y, err)
 	}
 }

@@ -207,3 +207,21 @@ def test_state_saved_after_allowed_change_resumes_exactly(corpus, length):
     resumed = make_loader(corpus, transform, length, num_workers=0)
     resumed.load_state_dict(loader.state_dict())
     assert column(islice(resumed, 10), "id") == column(islice(loader, 10), "id")
+
+
+class TagByName:
+    """Reads an attribute that its code does not name, so the Loader cannot tell whether a change affects the rows."""
+
+    def __init__(self, name, value):
+        self.name = name
+        setattr(self, name, value)
+
+    def __call__(self, row):
+        return {"id": row["id"], "tag": getattr(self, self.name)}
+
+
+def test_workers_see_change_whose_effect_is_unknown(corpus):
+    transform = TagByName("weight", 0.0)
+    loader = make_loader(corpus, transform, num_workers=1)
+    for transform.weight in 0.0, 1.0:
+        assert column(loader, "tag") == [transform.weight] * 40
