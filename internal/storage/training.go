@@ -66,8 +66,11 @@ func (o *Options) inheritFromTrainingSplit(path string, found *discover.Found, m
 	defer train.release()
 	if err != nil && uncoded != nil {
 		return train.reportUnknownCodes(path, err, *o)
-	} else if err != nil {
+	} else if err != nil && slices.ContainsFunc(found.Files, source.File.IsFromCachedListing) {
+		// The server is down. Had there been a training split, its listing would have been cached too.
 		fault.WarnIfUnchecked(o.Warn, "the columns of the training split", err)
+	} else if err != nil {
+		return train.reportUncompared(path, err, o.Warn)
 	}
 	if train.found == nil {
 		return nil

@@ -89,6 +89,24 @@ func TestUnavailableTrainingFileIsAnError(t *testing.T) {
 	checkOpen(t, bucket+"/test", "cannot compare the columns")
 }
 
+func TestUnavailableTrainingDirectoryIsAnError(t *testing.T) {
+	server, bucket := serveBucket(t, map[string]string{"train/0.csv": "item\n155X\n", "test/0.csv": "item\n178\n"})
+	isTraining := func(r *http.Request) bool { return strings.Contains(r.URL.String(), "train") }
+	server.SetFault(testserver.If(isTraining, testserver.Status(http.StatusServiceUnavailable, "SlowDown")))
+	checkOpen(t, bucket+"/test", "cannot compare the columns")
+}
+
+func TestCachedTestSplitWithoutTrainingSplitOpensDuringAnOutage(t *testing.T) {
+	server, bucket := serveBucket(t, map[string]string{"test/0.csv": "item\n178\n"})
+	opts := storage.Options{Cache: t.TempDir(), Timeout: time.Millisecond, Warn: func(string) {}}
+	for _, fault := range []testserver.Fault{nil, testserver.Status(http.StatusServiceUnavailable, "SlowDown")} {
+		server.SetFault(fault)
+		if n := mustOpen(t, bucket+"/test", opts).Len(); n != 1 {
+			t.Errorf("outage %t: got %d rows, want 1", fault != nil, n)
+		}
+	}
+}
+
 func TestHeldOutSplitKeepsItsTypesDuringAnOutage(t *testing.T) {
 	const numbers, text = "n,item\n1,178\n", "n,item\n1,155X\n"
 	for _, files := range []map[string]string{{"train/0.csv": text}, trainingFilesWithException(".csv", numbers, text)} {
