@@ -39,7 +39,7 @@ from .._options.request import Request
 from .._random.seeds import ThreadWarning
 from .._running.lifetime import Lifetime
 from .._running.ranks import Ranks, local_ranks, ranks_sharing_cores
-from .._transforms.state_checks.epochs import StaleCopyDetector
+from .._transforms.state_checks.epochs import MissedChange, StaleCopyDetector
 from .._transforms.streams.stream_worker import TransformSpec
 from .._workers.outputs.errors import Failure
 from .bookmarks import Bookmarks, add_own_flag
@@ -297,7 +297,7 @@ class Reader:
                     batch.dropped,
                 )
                 if may_change_midway and number == end - 1:  # the program may close this generator much later
-                    may_change_midway = self._must_reload_transforms(feed)
+                    may_change_midway = self._must_reload_transforms()
                 yield new_tuple(Step, fields), batch  # faster than Step(*fields)
                 del batch  # lets the batch buffer be reused
             # The epoch is complete. Its queue is already reading the next one, unless the process or order has changed.
@@ -432,7 +432,7 @@ class Reader:
     def begin_stream_iteration(self, epoch: int, first_batch: int, workers: Workers) -> None:
         """Seek a Stream to the given batch. If it has transforms, start them, and wait for their output columns."""
         feed = self.ensure_ready()
-        if self._must_reload_transforms(feed):
+        if self._must_reload_transforms():
             # New workers are not enough, because the process has buffered rows from the old transform. A new process
             # continues as after a resume, so it also checks whether the change needs allow_changes.
             self.bookmarks(epoch, first_batch)  # caches them for the new process
@@ -456,13 +456,14 @@ class Reader:
         # Raising outside the except block avoids exception chaining, and pop() avoids a reference cycle.
         raise errors.pop()
 
-    def _must_reload_transforms(self, feed: Feed) -> bool:
-        """Report whether an iteration needs a new process, because a Stream's transform has changed."""
-        missed = None if self._transform_watch is None else self._transform_watch.missed_change()
-        if missed is None:
-            return False
-        has_copies = feed.in_loop() is None  # workers would never see the change, so even a doubt needs a restart
-        return missed.is_certain or has_copies
+    def _transform_change(self) -> MissedChange | None:
+        """Return a change that the program has made to a Stream's transform since _watch_transforms, or None."""
+        return None if self._transform_watch is None else self._transform_watch.missed_change()
+
+    def _must_reload_transforms(self) -> bool:
+        """Report whether a Stream's transform has changed in a way that is known to affect its rows."""
+        change = self._transform_change()
+        return change is not None and change.is_certain
 
     def _restore_bookmarks(self, feed: Feed, bookmarks: Bookmarks, epoch: int, first_batch: int) -> None:
         """Send a Stream's cached file positions to a new reader process, so that it need not reread earlier rows."""
@@ -486,7 +487,8 @@ class Reader:
         old_workers = feed.workers
         are_running = old_workers is not None and old_workers.is_open()
         runs_in_this_process = feed.in_loop() is not None
-        if runs_in_this_process or (are_running and workers.persistent):
+        # A change that may be unrelated gets only new workers, because a new reader process can reject the Stream.
+        if runs_in_this_process or (are_running and workers.persistent and self._transform_change() is None):
             return
         if not are_running:
             self._stop_prefetching()  # prefetching failed when the previous workers exited
@@ -508,7 +510,7 @@ class Reader:
         self._watch_transforms()
 
     def _watch_transforms(self) -> None:
-        """Record the current state of the Stream transforms, for _must_reload_transforms."""
+        """Record the current state of the Stream transforms, for _transform_change."""
         functions = {f"transform {number}": each.function for number, each in enumerate(self.source.transforms)}
         self._transform_watch = StaleCopyDetector.watch_code(lambda: functions)
 
