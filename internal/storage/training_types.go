@@ -43,7 +43,7 @@ func (o *Options) inheritTypes(path string, found *discover.Found, train trainin
 	c.mayFail = train.isSameTable(columnNames(own.Types), columnNames(preview.Types))
 	wanted := o.cacheOptions().FormatOptions(&format.Format{}).Wanted
 	var widened []format.Column
-	if preview.IsPartial {
+	if preview.IsPartial && mode != forStream { // a training stream also takes its types from the first rows
 		widened, err = train.findWidenedTypes(preview, wanted)
 		if err = train.reportUncompared(path, err, o.Warn); err != nil {
 			return err

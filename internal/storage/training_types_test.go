@@ -47,11 +47,20 @@ func TestHeldOutSplitFollowsLateTrainingRows(t *testing.T) {
 	} {
 		c.train["test/0"+c.ext] = c.own
 		dir := writeFiles(t, t.TempDir(), c.train)
-		for _, how := range []string{"table", "stream", "index"} {
+		for _, how := range []string{"table", "index"} {
 			if got, err := firstValueAs(t, how, dir, storage.Options{Split: "test"}); got != c.want || err != nil {
 				t.Errorf("%s, as %s: got %s and the error %v, want %s", c.name, how, got, err, c.want)
 			}
 		}
+	}
+}
+
+// A training stream skips or rejects text in a column of numbers, so the test stream must keep its numbers too.
+func TestHeldOutStreamFollowsFirstTrainingRows(t *testing.T) {
+	files := trainingFilesWithException(".csv", "n,item\n1,178\n", "n,item\n1,155X\n")
+	files["test/0.csv"] = "n,item\n1,178\n"
+	if got, err := firstValueAs(t, "stream", writeFiles(t, t.TempDir(), files), storage.Options{Split: "test"}); got != "[178]" || err != nil {
+		t.Errorf("got %s and the error %v, want [178]", got, err)
 	}
 }
 
