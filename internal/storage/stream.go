@@ -196,8 +196,8 @@ func (s *Stream) ByClass() bool { return s.byClass }
 func (s *Stream) OmitOddColumns() { s.inner.OmitOddColumns() }
 
 // Need makes it an error for the column to first appear after the head. By default, such a column is skipped
-// with a warning. Call it before Scan.
-func (s *Stream) Need(column string) { s.inner.RequireColumn(column) }
+// with a warning. With unlessZero, it is still skipped while all its numbers are 0. Call it before Scan.
+func (s *Stream) Need(column string, unlessZero bool) { s.inner.RequireColumn(column, unlessZero) }
 
 // Path returns the full name of a file, without credentials, for use in messages.
 func (s *Stream) Path(name string) string { return s.inner.FullName(name) }

@@ -59,7 +59,7 @@ func (s *Stream) AddOptional(c storage.Column) {
 	s.numLateColumns++
 	// The file reader normally skips a column that first appears in a later file. Make that an error, or fill
 	// values would replace the real ones.
-	s.files.Need(c.Name)
+	s.files.Need(c.Name, false)
 }
 
 // FindOptional runs the transform on more rows until the named optional column appears or a search limit is reached. It

@@ -3,6 +3,7 @@ package stream
 import (
 	"context"
 	"fmt"
+	"slices"
 	"sync"
 	"sync/atomic"
 
@@ -106,7 +107,7 @@ func (s *Stream) Pack(p Packing) {
 	s.columns = nil          // InferColumns chooses them
 	if s.Transform == nil {
 		for _, name := range p.Needed {
-			s.files.Need(name)
+			s.files.Need(name, slices.Contains(keep.TokenTypes, name)) // models take absent token types for 0
 		}
 	}
 }

@@ -34,7 +34,7 @@ type streamSchema struct {
 	exact            bool        // see Config.Exact
 	allowsMixedTypes bool        // whether one column may mix value types, as in JSON
 	omitMismatched   atomic.Bool // set by Stream.OmitOddColumns
-	needed           sync.Map    // set of column names passed to Stream.RequireColumn
+	needed           sync.Map    // maps the columns passed to Stream.RequireColumn to its unlessZero
 	warn             func(string)
 	ignoredWarnings  once.Keys // deduplicates warnings about ignored or retyped columns
 	missingWarnings  once.Keys // deduplicates warnings about columns missing from a file
@@ -154,6 +154,10 @@ func columnError(c format.Column, path string) error {
 // that type.
 const splitAdvice = "open the files with and without this column as separate streams, and mix the streams"
 
+func hasOnlyZeros(c format.Column) bool {
+	return c.Kind == ipcfile.Number && c.Fault == "" && !slices.ContainsFunc(c.Data, func(b byte) bool { return b != 0 })
+}
+
 // checkNewColumn handles a column that is not in the stream's schema. If mayDiffer is true, the column is ignored
 // with a warning, because an unused column must not abort a long run. With Options.Whole, so is a JSON key that only
 // some rows have. Otherwise it returns an error.
@@ -163,8 +167,9 @@ func (h *streamSchema) checkNewColumn(c format.Column, b block, mayDiffer bool) 
 	if !h.wanted.Has(c.Name) || isIgnorable {
 		return nil
 	}
-	if _, isNeeded := h.needed.Load(c.Name); isNeeded {
-		return fault.Optionf("shards: %s: cannot stream column %q because it is missing from the first rows of %s; "+splitAdvice, b.path, c.Name, h.firstFile)
+	if unlessZero, isNeeded := h.needed.Load(c.Name); isNeeded && !(unlessZero.(bool) && hasOnlyZeros(c)) {
+		return fault.Optionf("shards: %s: cannot stream column %q because it is missing from the first rows of %s; "+
+			splitAdvice+"; to skip the column, omit it from Options.Columns", b.path, c.Name, h.firstFile)
 	}
 	allowsOptionalKeys := h.whole && h.allowsMixedTypes && !h.exact
 	isMissingInSomeRows := func() bool { return b.row > 0 || slices.Contains(c.Null, true) }

@@ -28,8 +28,10 @@ func (h *streamSchema) filesMayDiffer() bool { return h.wanted == nil && !h.exac
 func (s *Stream) OmitOddColumns() { s.schema.omitMismatched.Store(true) }
 
 // RequireColumn makes later scans fail if they encounter the named column and it is not in the inferred schema. By
-// default, the column might be ignored with a warning.
-func (s *Stream) RequireColumn(column string) { s.schema.needed.Store(column, true) }
+// default, the column might be ignored with a warning. With unlessZero, that remains so while all its numbers are 0.
+func (s *Stream) RequireColumn(column string, unlessZero bool) {
+	s.schema.needed.Store(column, unlessZero)
+}
 
 func (h *streamSchema) shouldOmitMismatched() bool {
 	return h.omitMismatched.Load() && !h.whole && h.filesMayDiffer()

@@ -155,6 +155,18 @@ def test_needed_column_of_later_file_is_not_ignored(tmp_path, column):
     assert tokens(columns=["input_ids"]) == {1, 2, 3, 4}
 
 
+@pytest.mark.parametrize("suffix", ["parquet", "jsonl"])
+def test_token_types_of_later_file_are_ignored_if_zero(tmp_path, suffix):
+    for name, row in ("a", {"input_ids": [1, 2]}), ("b", {"input_ids": [3, 4], TYPES: [0, 0]}):
+        if suffix == "parquet":
+            pq.write_table(pa.Table.from_pylist([row] * 50), tmp_path / f"{name}.parquet")
+        else:
+            (tmp_path / f"{name}.jsonl").write_text((json.dumps(row) + "\n") * 50)
+    with pytest.warns(UserWarning, match="is ignored"):
+        batches = read_batches(Stream(str(tmp_path), lanes=1).pack(32))
+    assert {token for batch in batches for token in batch["input_ids"].ravel().tolist()} - {0} == {1, 2, 3, 4}
+
+
 @pytest.mark.parametrize("kind", KINDS)
 @pytest.mark.parametrize("options", [{}, {"fill": 1}])
 def test_custom_token_column_requires_per_column_fill(source, kind, options):
