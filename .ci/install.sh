@@ -33,7 +33,7 @@ install_python() {
 	if cmp -s "$packages" "$venv/requirements.txt" && "$python" -c ''; then
 		return
 	fi
-	python3 -m venv --clear "$venv"
+	"python$(<.python-version)" -m venv --clear "$venv"
 	if ! "$venv/bin/pip" install --no-compile --no-deps -r "$packages"; then
 		# The frameworks are unavailable on some systems, but many tests can run without them.
 		grep -Ev '^(torch|jax|nvidia|lightning|accelerate|timm)' "$packages" |
@@ -58,14 +58,15 @@ fetch_models() {
 		        try_to_load_from_cache(model, name) or hf_hub_download(model, name)
 	EOF
 }
-# fetch_numpy downloads the numpy versions used to test the wheel on the machine's oldest and newest Python.
+# fetch_numpy downloads numpy for each supported Python, to test the wheel there.
 fetch_numpy() {
-	local pin folder
-	for pin in 3.{9,10}:2.0.2 3.{11,12,13,14}:2.4.6; do
-		folder=${venv%/*}/numpy/${pin%:*}
-		compgen -G "$folder/numpy-${pin#*:}-*.whl" >/dev/null ||
-			"$python" -m pip download -q --python-version "${pin%:*}" --only-binary :all: --ignore-requires-python -d "$folder" "numpy==${pin#*:}" ||
-			echo "numpy for Python ${pin%:*} could not be fetched" >&2
+	local pin version folder
+	pin=$(grep '^numpy==' "$packages")
+	for version in 3.14 3.15; do
+		folder=${venv%/*}/numpy/$version
+		compgen -G "$folder/${pin/==/-}-*.whl" >/dev/null ||
+			"$python" -m pip download -q --python-version "$version" --only-binary :all: -d "$folder" "$pin" ||
+			echo "numpy for Python $version could not be fetched" >&2
 	done
 }
 
