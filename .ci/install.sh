@@ -151,7 +151,7 @@ downloads)
 	fetch_models
 	fetch_numpy
 	;;
-versitygw) install_go github.com/versity/versitygw/cmd/versitygw v1.8.0 ;;
+versitygw) install_go github.com/versity/versitygw/cmd/versitygw v1.12.0 ;;
 fake-gcs-server) install_go github.com/fsouza/fake-gcs-server v1.56.1 ;;
 azurite) install_azurite ;;
 gcsfuse) install_gcsfuse ;;

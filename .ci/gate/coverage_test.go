@@ -10,8 +10,8 @@ import (
 	"testing"
 )
 
-// Every test in the repository must be run by at least one step of ".ci/run --all". This catches tests that are added
-// in a new module or directory, or behind a new build tag.
+// Every test in the repository must be run by at least one step of ".ci/run --nightly". This catches tests that are
+// added in a new module or directory, or behind a new build tag.
 func TestCIRunsEveryTest(t *testing.T) {
 	t.Chdir("../..")
 	files, err := takeSnapshot()
@@ -28,7 +28,7 @@ func TestCIRunsEveryTest(t *testing.T) {
 		each.addSteps(p)
 	}
 	for _, test := range findUnselectedTests(t, files, p.steps) {
-		t.Errorf("neither .ci/run nor .ci/run --all runs %s; move the test to a folder that a step runs, add a step in .ci/gate, or remove its skip", test)
+		t.Errorf("neither .ci/run nor .ci/run --nightly runs %s; move the test to a folder that a step runs, add a step in .ci/gate, or remove its skip", test)
 	}
 }
 

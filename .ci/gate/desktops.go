@@ -2,7 +2,7 @@ package main
 
 // The steps in this file cover Windows, under Wine, and the Go code that macOS runs, in portable mode.
 
-// testWindows queues a step that compares rows and a few training steps under Wine with those on Linux. With --all,
+// testWindows queues a step that compares rows and a few training steps under Wine with those on Linux. With --nightly,
 // it also runs the other comparisons, the README's commands and the Python package.
 func (p *plan) testWindows() {
 	if !p.hasTool("command -v wine && command -v x86_64-w64-mingw32-gcc") {

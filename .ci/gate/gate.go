@@ -48,11 +48,11 @@ type step struct {
 	// verbose causes the log to be printed even if the step passes.
 	verbose bool
 
-	nightly bool  // whether the step runs only with --all
+	nightly bool  // whether the step runs only with --nightly
 	phase   phase // when the step runs, relative to the other queued steps
 }
 
-// nightlyOnly returns a copy of s that runs only with --all.
+// nightlyOnly returns a copy of s that runs only with --nightly.
 func (s step) nightlyOnly() step {
 	s.nightly = true
 	return s

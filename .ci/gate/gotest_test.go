@@ -21,7 +21,7 @@ func Test(t *testing.T) {
 
 func TestOnlyChangedOrFailedGoPackagesAreRerun(t *testing.T) {
 	c := newTestRepo(t, map[string]string{
-		"go.mod":      "module " + module + "\ngo 1.26\n",
+		"go.mod":      "module " + module + "\ngo 1.27\n",
 		"a/a_test.go": goTestSource("a", "", `t.Skip("no tool")`),
 		"b/b_test.go": goTestSource("b", `"os/exec"`, `if exec.Command("sh", "../script.sh").Run() != nil { t.Error("the script fails") }`),
 		"script.sh":   "true",

@@ -38,32 +38,22 @@ func main() {
 	if err := setEnvironment(isCI(), cache); err != nil {
 		log.Fatal(err)
 	}
-	passed := runGate(ctx, mode, chosen, cache, ".ci/logs")
-	if mode == modeAll && !usesNewestGo() && ctx.Err() == nil {
-		fmt.Println("Running all checks again with", newestGo)
-		os.Setenv("GOTOOLCHAIN", newestGo)
-		passedAgain := runGate(ctx, mode, chosen, cache, filepath.Join(".ci/logs", newestGo))
-		if !passed {
-			fmt.Println("FAILED: the first run, with the installed Go, which is reported above")
-		}
-		passed = passed && passedAgain
-	}
-	if !passed {
+	if !runGate(ctx, mode, chosen, cache) {
 		os.Exit(1)
 	}
 }
 
-// runGate runs the chosen parts with the current Go toolchain, prints a summary, and reports whether they passed.
-func runGate(ctx context.Context, mode string, chosen []part, cache, logDir string) bool {
+// runGate runs the chosen parts, prints a summary, and reports whether they passed.
+func runGate(ctx context.Context, mode string, chosen []part, cache string) bool {
 	g := &gate{
 		ctx:       ctx,
 		out:       os.Stdout,
-		logDir:    logDir,
+		logDir:    ".ci/logs",
 		recordDir: filepath.Join(cache, "green"),
 		isCI:      isCI(),
 		started:   time.Now(),
 	}
-	isNightly := mode == modeAll || mode == modeNightly
+	isNightly := mode == modeNightly
 	p := &plan{
 		gate:         g,
 		cacheDir:     cache,

@@ -33,8 +33,8 @@ func (p *plan) testREADME() {
 	p.addAfterBuild(cachedGoTest("go", prefix+p.inJob+"go test", "./...", p.packages).withPhase(phaseSerialFirst))
 }
 
-// testAsRoot queues a step that runs the Go tests as root in a simulated container. Without --all, it covers only the
-// packages whose tests depend on the user's ID or privileges.
+// testAsRoot queues a step that runs the Go tests as root in a simulated container. Without --nightly, it covers only
+// the packages whose tests depend on the user's ID or privileges.
 func (p *plan) testAsRoot() {
 	if p.asRoot == "" {
 		return

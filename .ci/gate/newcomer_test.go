@@ -24,7 +24,7 @@ func TestAccuracyCheckRequires98Percent(t *testing.T) {
 func TestSkippedTestsAreRerunInFullEnvironment(t *testing.T) {
 	const needsRoot = `t.Run("part", func(t *testing.T) { if os.Getenv("NEWCOMER") != "" { t.Skip("no root") }; f.WriteString("root ") })`
 	c := newTestRepo(t, map[string]string{
-		"go.mod":                "module " + module + "\ngo 1.26\n",
+		"go.mod":                "module " + module + "\ngo 1.27\n",
 		"cmd/shardfeed/main.go": `package main; import "fmt"; func main() { fmt.Println("test accuracy  98.10") }`,
 		"a/a_test.go":           goTestSource("a", "", ""),
 		"b/b_test.go":           goTestSource("b", "", needsRoot),
@@ -105,7 +105,7 @@ func TestNewcomerStepFailsIfItChangesFiles(t *testing.T) {
 func TestPrivilegeDependentTestsAlsoRunAsRoot(t *testing.T) {
 	const failsForRoot = `if os.Geteuid() >= 0 && os.Getenv("ROOT") != "" { t.Error("another message") }`
 	c := newTestRepo(t, map[string]string{
-		"go.mod":      "module " + module + "\ngo 1.26\n",
+		"go.mod":      "module " + module + "\ngo 1.27\n",
 		"a/a_test.go": goTestSource("a", "", ""),
 		"b/b_test.go": goTestSource("b", "", failsForRoot),
 	})

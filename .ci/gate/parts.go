@@ -31,7 +31,6 @@ var parts = []part{
 		p.testREADME()
 		p.testAsRoot()
 		p.testGo()
-		p.testNewestGo()
 		p.smokeTestBenchmarks()
 	}},
 	{"platforms", func(p *plan) {
@@ -53,13 +52,12 @@ var parts = []part{
 const (
 	modeQuick   = "--quick"
 	modeNightly = "--nightly"
-	modeAll     = "--all"
 )
 
 // parseArguments returns the mode and the groups of steps that the arguments of .ci/run select. The default mode is
 // the empty string.
 func parseArguments(args []string) (mode string, chosen []part, err error) {
-	if len(args) > 0 && slices.Contains([]string{modeQuick, modeNightly, modeAll}, args[0]) {
+	if len(args) > 0 && slices.Contains([]string{modeQuick, modeNightly}, args[0]) {
 		mode, args = args[0], args[1:]
 	}
 	if len(args) == 0 {
@@ -72,7 +70,7 @@ func parseArguments(args []string) (mode string, chosen []part, err error) {
 		}
 		names = append(names, each.name)
 	}
-	return "", nil, fmt.Errorf("usage: .ci/run [--nightly | --all] [%s], or .ci/run --quick", strings.Join(names, " | "))
+	return "", nil, fmt.Errorf("usage: .ci/run [--nightly] [%s], or .ci/run --quick", strings.Join(names, " | "))
 }
 
 // runParts installs the test dependencies, builds the project, and runs the chosen groups of steps.
@@ -100,12 +98,12 @@ func (p *plan) runParts(chosen []part) {
 	}
 }
 
-// runSteps runs the queued steps. Without --all, it reports nightly steps as skipped.
+// runSteps runs the queued steps. Without --nightly, it reports nightly steps as skipped.
 func (p *plan) runSteps() {
 	var steps []step
 	for _, s := range p.steps {
 		if s.nightly && !p.nightlySteps {
-			p.skip("the step "+s.name, "it runs nightly, with .ci/run --all")
+			p.skip("the step "+s.name, "it runs nightly, with .ci/run --nightly")
 			continue
 		}
 		steps = append(steps, s)

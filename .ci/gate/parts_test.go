@@ -1,8 +1,6 @@
 package main
 
 import (
-	"fmt"
-	"go/version"
 	"os"
 	"strings"
 	"testing"
@@ -20,10 +18,10 @@ func TestLocalCIPartsMatchGitHubWorkflow(t *testing.T) {
 	if _, chosen, err := parseArguments(nil); err != nil || len(chosen) != len(parts) {
 		t.Errorf(".ci/run: %v, %v", chosen, err)
 	}
-	if mode, chosen, err := parseArguments([]string{"--all", "race"}); err != nil || mode != modeAll || len(chosen) != 1 {
-		t.Errorf(".ci/run --all race: %q, %v, %v", mode, chosen, err)
+	if mode, chosen, err := parseArguments([]string{"--nightly", "race"}); err != nil || mode != modeNightly || len(chosen) != 1 {
+		t.Errorf(".ci/run --nightly race: %q, %v, %v", mode, chosen, err)
 	}
-	for _, wrong := range []string{"pyton", "--quick go", "go --all", "go lint"} {
+	for _, wrong := range []string{"pyton", "--quick go", "go --nightly", "go lint"} {
 		if _, _, err := parseArguments(strings.Fields(wrong)); err == nil {
 			t.Errorf(".ci/run %s is accepted", wrong)
 		}
@@ -34,30 +32,12 @@ func TestLocalCIPartsMatchGitHubWorkflow(t *testing.T) {
 	}
 }
 
-func TestWorkflowsUseBothGoReleases(t *testing.T) {
-	t.Chdir("../..")
-	oldest, err := commandOutput("go", "list", "-m", "-f", "go{{.GoVersion}}")
-	if err != nil {
-		t.Fatal(err)
-	}
-	matrix := strings.ReplaceAll(fmt.Sprintf(`["%s.x", "%s.x"]`, version.Lang(oldest), version.Lang(newestGo)), "go", "")
-	for _, name := range []string{"ci.yml", "nightly.yml", "weekly.yml"} {
-		workflow, err := os.ReadFile(".github/workflows/" + name)
-		if err != nil {
-			t.Fatal(err)
-		}
-		if got, jobs := strings.Count(string(workflow), "go: "+matrix), strings.Count(string(workflow), "runs-on:"); got != jobs {
-			t.Errorf("%s has %d jobs, but only %d have the matrix go: %s", name, jobs, got, matrix)
-		}
-	}
-}
-
 func TestSkippedLongTestsAreReported(t *testing.T) {
 	p := &plan{gate: &gate{}}
 	check := func(want string) {
 		t.Helper()
 		if got := strings.Join(p.missedTests(), " "); got != want {
-			t.Errorf("with --all=%v, these tests are left out: %q, want %q", p.nightlyTests, got, want)
+			t.Errorf("with --nightly=%v, these tests are left out: %q, want %q", p.nightlyTests, got, want)
 		}
 	}
 	p.notes.skip("TestLong", "it needs SHARDFEED_TEST_LONG=1")

@@ -14,7 +14,7 @@ type plan struct {
 	*gate
 	cacheDir     string // directory in which test dependencies are installed
 	python       string
-	nightlySteps bool // whether to run the nightly steps too, as --all does
+	nightlySteps bool // whether to run the nightly steps too, as --nightly does
 	nightlyTests bool // whether each step also runs its nightly tests
 	// hasTool runs a shell command that looks for a tool, and reports whether the tool was found.
 	hasTool func(command string) bool
@@ -191,7 +191,7 @@ func (p *plan) testGo() {
 	p.testGate()
 }
 
-// testEmbeddings queues the tests of examples/embeddings, which needs cgo. With --all, they also run the real model,
+// testEmbeddings queues the tests of examples/embeddings, which needs cgo. With --nightly, they also run the real model,
 // which the "install-embeddings" step fetches.
 func (p *plan) testEmbeddings() {
 	if !p.hasTool(`command -v "${CC:-gcc}"`) {
@@ -214,7 +214,7 @@ func (p *plan) testTrainedResNet() {
 	}
 }
 
-// testMount queues steps that test the file readers on a slow FUSE mount, sshfs and rclone. With --all, they also
+// testMount queues steps that test the file readers on a slow FUSE mount, sshfs and rclone. With --nightly, they also
 // cover s3fs and gcsfuse.
 func (p *plan) testMount() {
 	if runtime.GOOS != "linux" {

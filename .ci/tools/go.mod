@@ -1,7 +1,7 @@
 // The tools of the gate are a module of their own, so that programs that import shardfeed do not depend on them.
 module github.com/shardfeed/shardfeed/ci/tools
 
-go 1.26.0
+go 1.27.0
 
 require (
 	golang.org/x/sync v0.25.0 // indirect

@@ -10,7 +10,6 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        go: ["1.26.x", "1.27.x"]
         part: [frameworks, python, go, platforms, race, lint]
     runs-on: ubuntu-24.04
     timeout-minutes: 60
@@ -18,13 +17,11 @@ jobs:
       - uses: actions/checkout@v4
       - uses: ./.github/actions/gate
         with:
-          go-version: ${{ matrix.go }}
           option: ${{ matrix.part }}
   readme:
     strategy:
       fail-fast: false
       matrix:
-        go: ["1.26.x", "1.27.x"]
         runner: [macos-15, windows-2025]
     runs-on: ${{ matrix.runner }}
     timeout-minutes: 60
@@ -32,14 +29,14 @@ jobs:
       - uses: actions/checkout@v4
       - uses: actions/setup-go@v5
         with:
-          go-version: ${{ matrix.go }}
+          go-version: "1.27.x"
           check-latest: true
       - run: go run ./cmd/shardfeed train
       - run: go test ./...
       - if: runner.os == 'Windows'
         uses: actions/setup-python@v5
         with:
-          python-version: "3.11"
+          python-version: "3.14"
       - if: runner.os == 'Windows'
         shell: bash
         run: |
@@ -50,7 +47,6 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        go: ["1.26.x", "1.27.x"]
         runner: [macos-15, ubuntu-24.04-arm]
     runs-on: ${{ matrix.runner }}
     timeout-minutes: 60
@@ -58,11 +54,11 @@ jobs:
       - uses: actions/checkout@v4
       - uses: actions/setup-go@v5
         with:
-          go-version: ${{ matrix.go }}
+          go-version: "1.27.x"
           check-latest: true
       - uses: actions/setup-python@v5
         with:
-          python-version: "3.11"
+          python-version: "3.14"
       - if: runner.os == 'macOS'
         run: brew install jpeg-turbo libdeflate webp
       - if: runner.os == 'Linux'

@@ -7,10 +7,6 @@ permissions:
   contents: read
 jobs:
   all:
-    strategy:
-      fail-fast: false
-      matrix:
-        go: ["1.26.x", "1.27.x"]
     runs-on: ubuntu-24.04
     timeout-minutes: 300
     steps:
@@ -23,5 +19,4 @@ jobs:
       - uses: mamba-org/setup-micromamba@v2
       - uses: ./.github/actions/gate
         with:
-          go-version: ${{ matrix.go }}
           option: --nightly

@@ -7,10 +7,6 @@ permissions:
   contents: read
 jobs:
   seeds:
-    strategy:
-      fail-fast: false
-      matrix:
-        go: ["1.26.x", "1.27.x"]
     runs-on: ubuntu-24.04
     timeout-minutes: 180
     steps:
@@ -25,20 +21,14 @@ jobs:
           seeds SHARDFEED_CHAINS 1000
           echo SHARDFEED_TEST_NIGHTLY=1 >>"$GITHUB_ENV" # or the gate would run only the first few of these seeds
       - uses: ./.github/actions/gate
-        with:
-          go-version: ${{ matrix.go }}
   fuzz:
-    strategy:
-      fail-fast: false
-      matrix:
-        go: ["1.26.x", "1.27.x"]
     runs-on: ubuntu-24.04
     timeout-minutes: 120
     steps:
       - uses: actions/checkout@v4
       - uses: actions/setup-go@v5
         with:
-          go-version: ${{ matrix.go }}
+          go-version: "1.27.x"
           check-latest: true
       - run: .ci/fuzz
       - if: failure()

@@ -42,10 +42,10 @@ var (
 func mountWithClient(t *testing.T, client, folder string) testMount {
 	t.Helper()
 	if client == "s3fs" && !*withS3FS {
-		t.Skip("it needs -s3fs, which .ci/run --all sets")
+		t.Skip("it needs -s3fs, which .ci/run --nightly sets")
 	}
 	if isGCSFuse(client) && !*withGCSFuse {
-		t.Skip("it needs -gcsfuse, which .ci/run --all sets")
+		t.Skip("it needs -gcsfuse, which .ci/run --nightly sets")
 	}
 	if os.Getenv("CI") != "" {
 		program, _, _ := strings.Cut(client, "-")

@@ -47,7 +47,7 @@ func TestTrainFromUnreliableS3Server(t *testing.T) {
 	t.Parallel()
 	program, err := exec.LookPath("versitygw")
 	if err != nil {
-		t.Skip("needs a server of S3: go install github.com/versity/versitygw/cmd/versitygw@v1.8.0")
+		t.Skip("needs a server of S3: go install github.com/versity/versitygw/cmd/versitygw@v1.12.0")
 	}
 	root, addr := t.TempDir(), freeport.Addr(t)
 	bucket := filepath.Join(root, "bkt")

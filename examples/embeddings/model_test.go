@@ -71,7 +71,7 @@ func prose(t testing.TB, n int) []string {
 // downloaded returns the path in the -downloads directory that matches pattern. Without that flag, it skips the test.
 func downloaded(t testing.TB, pattern string) string {
 	if *downloads == "" {
-		t.Skip(`it needs the real model; pass -downloads "$(.ci/install.sh embeddings)", as .ci/run --all does`)
+		t.Skip(`it needs the real model; pass -downloads "$(.ci/install.sh embeddings)", as .ci/run --nightly does`)
 	}
 	paths, err := filepath.Glob(filepath.Join(*downloads, pattern))
 	check(t, err)

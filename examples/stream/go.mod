@@ -1,6 +1,6 @@
 module github.com/shardfeed/shardfeed/examples/stream
 
-go 1.26.0
+go 1.27.0
 
 require (
 	github.com/shardfeed/shardfeed v0.0.0-20261226230411-332288a828d9

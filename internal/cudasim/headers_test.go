@@ -164,7 +164,7 @@ func (a *assertions) parse(t *testing.T, path string, source any) *ast.File {
 }
 
 func (a *assertions) compile() (string, error) {
-	cmd := exec.Command("g++", "-std=c++17", "-w", "-fsyntax-only", "-fno-diagnostics-show-caret", "-x", "c++", "-")
+	cmd := exec.Command("g++", "-std=c++23", "-w", "-fsyntax-only", "-fno-diagnostics-show-caret", "-x", "c++", "-")
 	for _, name := range []string{"cuda_runtime", "cuda_nvcc", "cuda_cccl", "nccl", "cublas"} {
 		cmd.Args = append(cmd.Args, "-I"+filepath.Join(*nvidiaFolder, name, "include"))
 	}

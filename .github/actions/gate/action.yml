@@ -1,26 +1,23 @@
 name: Gate
 description: Runs .ci/run, and keeps what it installs for later runs.
 inputs:
-  go-version:
-    description: The Go release to install.
-    default: "1.26.x"
   option:
     description: An argument of .ci/run, such as --nightly or the name of a part.
     default: ""
 runs:
   using: composite
   steps:
-    # With go-version-file, setup-go would install the 1.26.0 of go.mod, which lacks all later fixes.
+    # With go-version-file, setup-go would install the 1.27.0 of go.mod, which lacks all later fixes.
     - uses: actions/setup-go@v5
       with:
-        go-version: ${{ inputs.go-version }}
+        go-version: "1.27.x"
         check-latest: true
         cache-dependency-path: "**/go.sum"
     # The cache key includes the exact version, because a virtual environment needs the Python that created it.
     - id: python
       uses: actions/setup-python@v5
       with:
-        python-version: "3.11"
+        python-version-file: .python-version
     # Python's environments, the emulators, and the models.
     - uses: actions/cache@v4
       with:
@@ -50,6 +47,6 @@ runs:
     - if: failure()
       uses: actions/upload-artifact@v4
       with:
-        name: logs-${{ github.job }}-${{ inputs.go-version }}-${{ inputs.option }}
+        name: logs-${{ github.job }}-${{ inputs.option }}
         path: .ci/logs/*.log
         include-hidden-files: true

@@ -2,7 +2,7 @@
 //
 // A long test provides the only coverage of a behavior, such as a different build of the command. It runs with
 // SHARDFEED_TEST_LONG=1, which .ci/run sets. A nightly test extends existing coverage, for example with more seeds or
-// a longer run. It runs with SHARDFEED_TEST_NIGHTLY=1, which .ci/run --all also sets.
+// a longer run. It runs with SHARDFEED_TEST_NIGHTLY=1, which .ci/run --nightly also sets.
 //
 // Omitted tests are reported as skipped, with the variable's name in the message. CI uses that name to find them.
 package long

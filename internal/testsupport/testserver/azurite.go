@@ -46,7 +46,7 @@ func UseAzure(t T, server string) {
 func AzuriteURL(t testing.TB) string {
 	t.Helper()
 	needs.Unix(t, "a POSIX shell to run Azurite")
-	lookPath(t, "azurite-blob", "npm install --global azurite@3.35.0")
+	lookPath(t, "azurite-blob", "npm install --global azurite@3.38.0")
 	address, err := azurite()
 	if err != nil {
 		t.Fatal(err)

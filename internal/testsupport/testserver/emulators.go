@@ -26,7 +26,7 @@ func StartVersityGW(t testing.TB) string {
 // StartVersityGWIn is like StartVersityGW, but stores the bucket in a subdirectory of root, which it also returns.
 func StartVersityGWIn(t testing.TB, root string) (bucket, dir string) {
 	needs.Unix(t, "versitygw's POSIX backend")
-	program := lookPath(t, "versitygw", "go install github.com/versity/versitygw/cmd/versitygw@v1.8.0")
+	program := lookPath(t, "versitygw", "go install github.com/versity/versitygw/cmd/versitygw@v1.12.0")
 	name, addr := newBucketName(), freeport.Addr(t)
 	dir = filepath.Join(root, name)
 	if err := os.Mkdir(dir, 0o777); err != nil {

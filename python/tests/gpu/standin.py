@@ -11,7 +11,7 @@ def build(folder):
     The library is named after the CUDA driver, because PyTorch also loads the driver by name.
     """
     library = Path(folder) / "libcuda.so.1"
-    options = ["-std=c++17", "-Wall", "-Wextra", "-Werror", "-shared", "-fPIC", f"-Wl,-soname,{library.name}"]
+    options = ["-std=c++23", "-Wall", "-Wextra", "-Werror", "-shared", "-fPIC", f"-Wl,-soname,{library.name}"]
     subprocess.run(["g++", *options, "-o", library, Path(__file__).with_name("cudart.cpp")], check=True)
     return library
 

@@ -1,6 +1,6 @@
 """A pytest plugin that adds the `nightly` marker to the slow test variants that nightly.txt selects.
 
-`.ci/run` passes `-m "not nightly"`. `.ci/run --all` and a plain pytest run all variants.
+`.ci/run` passes `-m "not nightly"`. `.ci/run --nightly` and a plain pytest run all variants.
 """
 
 from collections import defaultdict
@@ -50,7 +50,7 @@ def select_covering_variants(variants):
 
 
 def pytest_configure(config):
-    config.addinivalue_line("markers", "nightly: a slow variant that only .ci/run --all runs; see nightly.txt")
+    config.addinivalue_line("markers", "nightly: a slow variant that only .ci/run --nightly runs; see nightly.txt")
 
 
 @pytest.hookimpl(tryfirst=True)  # run before -m filters the tests by marker
