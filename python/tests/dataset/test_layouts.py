@@ -16,7 +16,7 @@ datasets = pytest.importorskip("datasets")
 Image = pytest.importorskip("PIL.Image")
 
 KEYWORDS = [["train", "training"], ["validation", "valid", "dev", "val"], ["test", "testing", "eval", "evaluation"]]
-NEUTRAL = ["extra", "contest", "trains", "device", "holdout"]
+NEUTRAL = ["extra", "contest", "trains", "device", "household"]
 
 
 def random_subset(rng, items, min_size=1):
@@ -144,6 +144,20 @@ def test_file_discovery_matches_hugging_face_datasets(seed, tmp_path, monkeypatc
         if seed % 4 == 1 and len(want) > 1:  # opening a split's directory directly must yield the same labels
             folders = (root / "data" if (root / "data").exists() else root).iterdir()
             assert sorted(read_row_ids(folder) for folder in folders) == sorted(want.values())
+
+
+def test_held_out_file_is_not_merged_into_training_data(tmp_path, monkeypatch):
+    """Hugging Face datasets trains on holdout.jsonl too. shardfeed returns those rows only on request."""
+    monkeypatch.setenv("SHARDFEED_CACHE", str(tmp_path / "cache"))
+    monkeypatch.setattr(datasets.config, "HF_HUB_OFFLINE", True)
+    root = tmp_path / "set"
+    root.mkdir()
+    for n, name in enumerate(["contest", "holdout"]):
+        (root / f"{name}.jsonl").write_text(f'{{"n": {n}}}\n')
+    theirs = datasets.load_dataset(str(root), split="train", streaming=True, cache_dir=str(tmp_path / "theirs"))
+    with pytest.raises(ValueError, match=r"suggest held-out data \(.*holdout.jsonl\)"):
+        Dataset(root, split="train")
+    assert read_row_ids(root, split="*") == sorted_row_ids(theirs) == [0, 1]
 
 
 def test_state_saved_with_all_splits_rejects_default_split(tmp_path):
