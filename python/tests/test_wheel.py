@@ -49,7 +49,7 @@ def test_library(tmp_path, name, file):
 
 
 def find_python(version):
-    """Return a Python of a version such as 3.9, from PATH or pyenv, or None."""
+    """Return a Python of a version such as 3.14, from PATH or pyenv, or None."""
     pyenv = Path(os.environ.get("PYENV_ROOT") or Path.home() / ".pyenv")
     for program in filter(None, [shutil.which(f"python{version}"), *sorted(pyenv.glob(f"versions/{version}.*/bin/python"))]):
         done = subprocess.run([program, "-c", "import sys; print(sys.executable)"], capture_output=True, text=True)

@@ -9,9 +9,6 @@ from __future__ import annotations
 import os
 import threading
 from collections.abc import Callable
-from typing import Any, Generic, TypeVar
-
-_T = TypeVar("_T")
 
 # Hold this lock from creating a subprocess's pipes and sockets until our copies of its ends are closed. Forks wait for
 # the lock. Otherwise a fork could inherit a pipe that subprocess.Popen reads until EOF, and Popen would hang.
@@ -23,20 +20,6 @@ def after_fork(function: Callable[[], None]) -> Callable[[], None]:
     if hasattr(os, "register_at_fork"):  # not available on Windows
         os.register_at_fork(after_in_child=function)
     return function
-
-
-class cached_property(Generic[_T]):
-    """Like functools.cached_property, but without the class-wide lock that it has before Python 3.12."""
-
-    def __init__(self, function: Callable[[Any], _T]) -> None:
-        self._function = function
-        self.__doc__ = function.__doc__
-
-    def __get__(self, owner: object, kind: type | None = None) -> _T:
-        if owner is None:
-            return self  # type: ignore[return-value]
-        value: _T = vars(owner).setdefault(self._function.__name__, self._function(owner))
-        return value
 
 
 if hasattr(os, "register_at_fork"):  # not available on Windows

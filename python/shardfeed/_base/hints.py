@@ -6,15 +6,11 @@ them at run time in ways that a type checker can't follow.
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any, Callable
+from typing import Any, Callable
 
 import numpy
 
-if TYPE_CHECKING:
-    Array = numpy.ndarray[Any, numpy.dtype[Any]]
-else:
-    Array = numpy.ndarray  # old versions of numpy have no type arguments
-
+Array = numpy.ndarray[Any, numpy.dtype[Any]]
 UserDataset = Any  # a Dataset or an IterableDataset, or any object that works as one
 Index = Any  # what a sampler yields for one row or one batch; not necessarily an integer
 Sample = Any  # what a Dataset or a transform returns for one row, or one field of it

@@ -7,13 +7,13 @@ import sys
 
 # Keyed by import name. docs/start/install.md lists these versions, and .ci/stack tests them.
 OLDEST: dict[str, tuple[int, int]] = {
-    "numpy": (1, 26),
-    "torch": (2, 1),
-    "torchvision": (0, 16),
-    "PIL": (9, 5),
-    "lightning": (2, 2),
-    "accelerate": (0, 34),
-    "transformers": (4, 44),
+    "numpy": (2, 3),
+    "torch": (2, 9),
+    "torchvision": (0, 24),
+    "PIL": (11, 3),
+    "lightning": (2, 5),
+    "accelerate": (1, 10),
+    "transformers": (4, 57),
 }
 _OTHER_NAMES = {"pytorch_lightning": "lightning", "lightning_fabric": "lightning"}
 

@@ -12,13 +12,13 @@ import struct
 import sys
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
+from functools import cached_property
 from operator import countOf
 from typing import TYPE_CHECKING, Any
 
 import numpy
 
 from .._base.devices import default_device_type, is_forked_from_cuda
-from .._base.forks import cached_property
 from .._options.images import bfloat16
 from .batch import Batch
 from .prepadded import PaddingCheck

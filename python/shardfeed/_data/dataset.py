@@ -13,12 +13,12 @@ import random
 import weakref
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import closing, suppress
+from functools import cached_property
 from operator import methodcaller
 from typing import TYPE_CHECKING, Any, Literal, SupportsIndex, TypeVar, cast, overload
 
 import numpy
 
-from .._base.forks import cached_property
 from .._base.warning import warn
 from .._batches.step import row_numbers
 from .._feed.calls import Caller, ColumnInfo, Ended, TableInfo

@@ -10,9 +10,9 @@ import os
 import re
 from collections.abc import Iterator, Mapping
 from contextlib import suppress
+from functools import cached_property
 from typing import Any
 
-from .._base.forks import cached_property
 from .._base.system import require_unix
 from .._options.checks import path_of
 from .._options.images import from_omegaconf

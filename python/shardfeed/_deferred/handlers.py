@@ -513,26 +513,12 @@ def _paste(recording: Recording, self: Image, im: Any, box: Any = None, mask: ob
 def _adjust_hue(recording: Recording, img: Image, hue_factor: object) -> object:
     if type(hue_factor) is not float or not -0.5 <= hue_factor <= 0.5:
         return NotImplemented
-    if getattr(img, "mode", None) != "RGB" or not _supports_negative_hue():
+    if getattr(img, "mode", None) != "RGB":
         return NotImplemented
     spec = _load_spec(recording, img, work=None)
     if spec is None or spec.mode != "RGB":
         return NotImplemented
     return _defer_result(recording, spec.then(ImageOperation("hue", (int(hue_factor * 255) % 256,))))
-
-
-@functools.cache
-def _supports_negative_hue() -> bool:
-    """Return whether torchvision's adjust_hue accepts a negative factor.
-
-    With numpy 2, torchvision before 0.20 raises OverflowError.
-    """
-    function = _diversion("torchvision.transforms._functional_pil", "adjust_hue").original
-    try:
-        function(pillow().new("RGB", (1, 1)), -0.25)
-    except OverflowError:
-        return False
-    return True
 
 
 def _to_grayscale(recording: Recording, img: Image, num_output_channels: object) -> object:

@@ -13,9 +13,7 @@ from collections.abc import Iterator
 from types import CodeType, FunctionType, GetSetDescriptorType
 from typing import Any
 
-_TRUSTED_PACKAGES = frozenset(
-    {"transformers", "huggingface_hub", "numpy", "PIL", *getattr(sys, "stdlib_module_names", ())}
-) - {"unittest"}
+_TRUSTED_PACKAGES = (sys.stdlib_module_names | {"transformers", "huggingface_hub", "numpy", "PIL"}) - {"unittest"}
 # These modules pass other libraries only arrays that they created themselves.
 _SHARED_STEPS = ("transformers.image_transforms", "transformers.image_utils")
 

@@ -14,7 +14,6 @@ from typing import TYPE_CHECKING
 
 import torch
 
-from .._base.forks import cached_property
 from .._imaging.interception import recording_into
 from .memo import get_or_compute
 from .miniatures import Miniature
@@ -38,7 +37,7 @@ class LookupTable:
         self._results: dict[object, LookupTable | None] = {}
         self.layout = Miniature(tuple(tensor.shape), tensor.stride(), tensor.dtype)
 
-    @cached_property
+    @functools.cached_property
     def content(self) -> bytes:
         """The raw bytes of the table (256 entries per channel), or b"" if it is the identity mapping."""
         content = (

@@ -39,8 +39,6 @@ _NO_MEMORY = (
     "C++ code tried to access the memory of a tensor that shardfeed has not computed yet. Set SHARDFEED_NATIVE=0 to "
     "disable deferred computation."
 )
-# These functions were added in PyTorch 2.3.
-_CAN_DEFER = hasattr(torch._C, "_swap_tensor_impl") and hasattr(torch._C, "_set_storage_access_error_msg")
 
 _Tensor: Any = torch.Tensor
 without_subclass_hooks: Any = torch._C.DisableTorchFunctionSubclass
@@ -224,10 +222,10 @@ def from_spec(recording: Recording, spec: ImageSpec, convert: Callable[[Image], 
 def can_defer_tensors() -> bool:
     """Return whether lazily computed tensors can be used in this process.
 
-    They require PyTorch 2.3. They are also disabled if user code defines a Tensor subclass, because its instances
-    could not be created from a lazy tensor.
+    They are disabled if user code defines a Tensor subclass, because its instances could not be created from a lazy
+    tensor.
     """
-    return _CAN_DEFER and all([_is_of_library(cls.__module__) for cls in torch.Tensor.__subclasses__()])
+    return all([_is_of_library(cls.__module__) for cls in torch.Tensor.__subclasses__()])
 
 
 @functools.cache

@@ -7,7 +7,7 @@ from weakref import WeakKeyDictionary
 
 from .._base.warning import ResumeWarning, refuse_resume, warn
 from .lightning_cycles import first_epoch, register_fit_loop, warn_if_epoch_is_behind
-from .lightning_dataloader import count_pending_batches, is_managed, is_one_batch_behind
+from .lightning_dataloader import count_pending_batches, is_managed
 from .lightning_gathering import merge_states, needs_gathering, gather_from_ranks
 from .protocols import LoaderLike
 from .refusing import describe_cause
@@ -149,14 +149,8 @@ def on_epoch_loop_reset(original: Function, loop: Any, *args: object, **kwargs: 
         loader._position.save_check.disable()
         if loop.trainer.lightning_module.automatic_optimization:
             loader._compare_accumulation(loop.trainer.accumulate_grad_batches, "Lightning's accumulate_grad_batches")
-    lags = is_one_batch_behind(loop) and any(is_loader(loader) and loader._position.is_loaded() for loader in loaders)
-    if lags:
-        loop.batch_progress.increment_completed()
     original(loop, *args, **kwargs)
     _sync_batch_progress(loop, loaders)
-    if lags and loop.batch_progress.is_last_batch:
-        # Lightning re-enters the epoch to finish it, and would train on one more batch.
-        loop.trainer.fit_loop._data_fetcher.done = True
 
 
 def _sync_batch_progress(loop: Any, loaders: list[object]) -> None:

@@ -21,7 +21,6 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 from weakref import WeakKeyDictionary, WeakSet
 
-from .._base.oldest import is_before
 from .._base.warning import ResumeWarning, refuse_resume, warn
 from . import resumes
 from .lightning_gathering import gather_from_ranks
@@ -235,10 +234,7 @@ def _count_skipped_seeds(fit_loop: Any) -> int:
     if count.processed == count.completed or not loop._should_check_val_fx(fit_loop._data_fetcher):
         return 0
     in_mid_epoch = not loop._num_ready_batches_reached()
-    is_old = is_before(_package_name(loop).partition(".")[0], (2, 5))
-    if is_old and in_mid_epoch:  # these versions validate after the generator is restored
-        return 0
-    starts_first_loader = not is_old and (in_mid_epoch or _detects_due_validation(fit_loop))
+    starts_first_loader = in_mid_epoch or _detects_due_validation(fit_loop)
     loop.val_loop.setup_data()
     seeds = 0
     for index, loader in enumerate(_loaders(loop.val_loop)):
@@ -387,29 +383,12 @@ def on_fit_loop_reset(original: Function, self: Any, *args: object, **kwargs: ob
         self.reset_restart_stage()
 
 
-def is_one_batch_behind(epoch_loop: Any) -> bool:
-    """Report whether Lightning's restored batch count will be one batch behind the saved loader states.
-
-    A checkpoint saved in on_train_batch_end counts the current batch as processed but not completed. Before
-    version 2.5, Lightning resumes from the completed count. With limit_train_batches, the epoch would then run one
-    extra batch, and gradient accumulation would be off by one.
-    """
-    count = epoch_loop.batch_progress.current
-    return bool(
-        epoch_loop.restarting
-        and count.processed > count.completed
-        and is_before(_package_name(epoch_loop).partition(".")[0], (2, 5))
-    )
-
-
 @around
 def on_epoch_loop_reset(original: Function, self: Any, *args: object, **kwargs: object) -> None:
-    """Wrap _TrainingEpochLoop.reset to correct the batch count and suppress Lightning's mid-epoch resume warning."""
+    """Wrap _TrainingEpochLoop.reset to suppress Lightning's mid-epoch resume warning."""
     fit_loop = self.trainer.fit_loop
     pending = _pending.get(fit_loop)
     has_states = pending is not None and pending.entry is not None
-    if has_states and is_one_batch_behind(self):
-        self.batch_progress.increment_completed()
     if not has_states or not all(map(is_managed, _loaders(fit_loop))):
         original(self, *args, **kwargs)
         return
@@ -477,7 +456,7 @@ def _skip_validation_early(loop: Any, fetcher: Any) -> None:
     """
     import torch
 
-    if getattr(loop, "restarted_on_train_batch_end", False) and loop._should_check_val_fx(fetcher):
+    if loop.restarted_on_train_batch_end and loop._should_check_val_fx(fetcher):
         with torch.random.fork_rng(devices=[], enabled=not _detects_due_validation(loop.trainer.fit_loop)):
             loop.val_loop.increment_progress_to_evaluation_end()
         loop.restarting = False

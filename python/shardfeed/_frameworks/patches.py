@@ -555,7 +555,6 @@ _LIGHTNING_RESUMES_DATALOADER = Feature(
             None,
             "It draws a seed too late, so the wrapper of on_run_start calls it.",
             needs={_EPOCH_LOOP: "restarted_on_train_batch_end"},
-            since=(2, 5),
         ),
         Patch(
             _FIT_LOOP,
@@ -591,16 +590,13 @@ _LIGHTNING_RESUMES_DATALOADER = Feature(
             lightning_dataloader.on_fit_loop_reset,
             "After an epoch's last batch, it treats the next epoch as started.",
             needs={_FIT_LOOP: "reset_restart_stage restarted_mid_epoch"},
-            since=(2, 5),
         ),
         Patch(
             _EPOCH_LOOP,
             "reset",
             "self",
             lightning_dataloader.on_epoch_loop_reset,
-            "It warns that it can't resume a loader without state_dict, as under python -m shardfeed. Before 2.5, it "
-            "counts a batch again.",
-            needs={_EPOCH_LOOP: "restarting"},
+            "It warns that it can't resume a loader without state_dict, as under python -m shardfeed.",
         ),
         Patch(
             _EPOCH_LOOP,

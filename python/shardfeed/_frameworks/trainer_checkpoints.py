@@ -10,7 +10,6 @@ import math
 from typing import Any
 from weakref import WeakKeyDictionary
 
-from .._base.oldest import is_before
 from .._base.warning import ResumeWarning, refuse_resume, warn
 from . import resumes
 from .accelerate import check_split_batches
@@ -27,10 +26,6 @@ IMPACT = (
 _SETTINGS_ADVICE = (
     "Resume with the same dataset and global batch size. If dataloader_drop_last is set, also use the same "
     "gradient_accumulation_steps."
-)
-_UPGRADE_ADVICE = (
-    "Before version 4.52, transformers does not count an incomplete step at the end of an epoch. For new runs, upgrade "
-    "transformers, or make the number of batches a multiple of gradient_accumulation_steps."
 )
 
 # The checkpoint being resumed, keyed by the Trainer's callback handler. It is kept until training begins.
@@ -106,10 +101,6 @@ def _describe_shift(loader: Any, state: Any, accumulation: int) -> str:
     Trainer finds its position by dividing the saved step by the current number of steps per epoch. If an epoch had
     7 steps and now has 6, a checkpoint from the end of the first epoch therefore skips the first step of the
     second.
-
-    Before version 4.52, Trainer omits an epoch's incomplete last step from that number, although it trains on
-    those batches. The position then shifts even if nothing has changed, and a shift of one batch is enough to
-    be reported.
     """
     if not needs_state(loader):
         return ""
@@ -117,21 +108,18 @@ def _describe_shift(loader: Any, state: Any, accumulation: int) -> str:
         batches = max(1, len(loader))
     except TypeError:  # without a length, Trainer doesn't divide the run into epochs
         return ""
-    has_incomplete_step = batches > accumulation and batches % accumulation != 0
-    miscounts = has_incomplete_step and is_before("transformers", (4, 52))
-    steps_per_epoch = batches // accumulation if miscounts else math.ceil(batches / accumulation)
+    steps_per_epoch = math.ceil(batches / accumulation)
     epoch, step = divmod(state.global_step, steps_per_epoch)
     saved_epoch = state.epoch or 0
     resumed_epoch = epoch + step * accumulation / batches
     shift_in_batches = round((resumed_epoch - saved_epoch) * batches, 3)
     # With a different batch size, an epoch may drop or pad almost one more step. The same row is then at a slightly
     # different fraction of the epoch, and that difference grows from zero during the first epoch.
-    tolerance = 1 if miscounts else max(1, accumulation * min(1, saved_epoch))
+    tolerance = max(1, accumulation * min(1, saved_epoch))
     if abs(shift_in_batches) < tolerance:
         return ""
-    advice = _UPGRADE_ADVICE if miscounts else _SETTINGS_ADVICE
     return (
         f"The checkpoint was saved at epoch {saved_epoch:g}, but Trainer will resume at epoch {resumed_epoch:g} "
         f"and {'skip' if shift_in_batches > 0 else 'repeat'} the rows in between. Trainer assumes that the saved "
-        f"run also had {steps_per_epoch} steps per epoch. {advice}"
+        f"run also had {steps_per_epoch} steps per epoch. {_SETTINGS_ADVICE}"
     )

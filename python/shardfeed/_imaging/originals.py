@@ -25,9 +25,9 @@ from .interception import undiverted_code
 _LIBRARIES = frozenset(
     ("PIL", "numpy", "torch", "torchvision", "abc", "collections", "contextlib", "enum", "pathlib", "types", "typing")
 )
-_LIBRARIES |= getattr(sys, "stdlib_module_names", frozenset()) - {"unittest"}
+_LIBRARIES |= sys.stdlib_module_names - {"unittest"}
 
-# Since Python 3.14, these functions compute the annotations of a module or class.
+# These functions compute the annotations of a module or class.
 _ANNOTATORS = ("__annotate__", "__annotate_func__")
 
 

@@ -212,7 +212,7 @@ def _find_torch_changes(torch: ModuleType) -> Iterator[str]:
             yield causes.patched(f"torch.Tensor.{name}", getattr(torch.Tensor, name))
     if torch.get_default_dtype() != torch.float32:
         yield f"the default dtype is {torch.get_default_dtype()}"
-    if _has_cpu_autocast(torch):  # autocast lowers the precision of a blur
+    if torch.is_autocast_enabled("cpu"):  # autocast lowers the precision of a blur
         yield ("CPU autocast is enabled")
     for mode in torch.overrides._get_current_function_mode_stack():
         if type(mode).__module__ != "torch.utils._device":
@@ -221,13 +221,6 @@ def _find_torch_changes(torch: ModuleType) -> Iterator[str]:
         yield f"the default device is {default_device_type()}"
     if torch._C._len_torch_dispatch_stack():
         yield ("a torch dispatch mode is active")
-
-
-def _has_cpu_autocast(torch: ModuleType) -> bool:
-    try:
-        return bool(torch.is_autocast_enabled("cpu"))
-    except TypeError:  # before PyTorch 2.4
-        return bool(torch.is_autocast_cpu_enabled())
 
 
 def _find_plugin_changes(image: ModuleType) -> Iterator[str]:

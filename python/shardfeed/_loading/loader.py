@@ -4,7 +4,7 @@ import sys
 import zlib
 from contextlib import closing
 from copy import copy
-from functools import partial
+from functools import cached_property, partial
 from typing import TYPE_CHECKING, Any, Callable, Dict, Generator, Iterable, Iterator, List, Literal, Mapping, NoReturn, Optional, Sequence, Tuple, TypeVar, Union
 
 from .. import _frameworks
@@ -18,7 +18,6 @@ from .._batches.step import Step
 from .._data.source import Source
 from .._data.summary import summary
 from .._base.devices import current_gpu
-from .._base.forks import cached_property
 from .._frameworks import strategies
 from .._options.checks import integer, seconds
 from .._options.images import Crop, Images

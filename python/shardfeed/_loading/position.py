@@ -32,10 +32,10 @@ from collections import deque
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import dataclass
+from functools import cached_property
 from typing import Any, NamedTuple, Optional
 
 from .._base.call_stack import calling_lines
-from .._base.forks import cached_property
 from .._base.peeks import is_several_steps
 from .._base.warning import ResumeWarning, refuse_resume, warn
 from .._batches.step import Step

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Callable, Sequence
+from functools import cached_property
 from typing import TYPE_CHECKING, NamedTuple
 
-from .._base.forks import cached_property
 from .._base.hints import Sample
 from .._imaging.engine import BatchArray, File, FileRequest, FileResult
 from .plan import Plan, skip_draws

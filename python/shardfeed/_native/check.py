@@ -146,7 +146,7 @@ def _make_test_files(side: int) -> list[bytes]:
         ((side, side * 8 // 7), {"format": "PNG", "compress_level": 0}),
     ):
         file = io.BytesIO()
-        Image.fromarray(colors).resize(size, getattr(Image, "Resampling", Image).BILINEAR).save(file, **options)
+        Image.fromarray(colors).resize(size, Image.Resampling.BILINEAR).save(file, **options)
         files.append(file.getvalue())
     return files
 

@@ -37,10 +37,8 @@ class _Write(NamedTuple):
 def is_write_only(code: CodeType, offset: int) -> bool:
     """Report whether the value that the instruction at `offset` in `code` produces is modified, and then never used.
 
-    The result is False without the source code, and before Python 3.11, which has no columns for instructions.
+    The result is False without the source code.
     """
-    if not hasattr(code, "co_positions"):
-        return False
     position = next(itertools.islice(code.co_positions(), offset // 2, None), None)  # an instruction has 2 bytes
     try:
         source = _Source(ast.parse("".join(linecache.getlines(code.co_filename))))

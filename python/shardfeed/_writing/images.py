@@ -229,7 +229,7 @@ def encode_image(image: Image, codec: Codec, profile: bytes | None = None) -> by
     """
     if image.mode == "I" and _fits_16_bits(image):  # use PNG, since TIFF can't be decoded into batches
         image = pillow().Image.frombytes("I;16", image.size, image.tobytes("raw", "I;16B"), "raw", "I;16B")
-    options = {} if profile is None else {"icc_profile": profile, "xmp": b""}  # Pillow 11.0 would copy the XMP data
+    options = {} if profile is None else {"icc_profile": profile}
     file = io.BytesIO()
     if image.mode in _LOSSY_MODES.get(codec.name, ()) and "transparency" not in image.info:
         image.save(

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Generator, Iterable, Iterator
+from functools import cached_property
 from itertools import chain, islice
 from typing import Any
 
-from .._base.forks import cached_property
 from .._base.warning import warn
 from .._workers.outputs.copying import copy_row
 from .program import BLOCK_ROWS

@@ -128,7 +128,7 @@ class SubprocessSession(WriterSession):
             import fcntl
 
             with suppress(OSError):  # a pipe that buffers several blocks reduces context switches
-                fcntl.fcntl(self.input, 1031, 1 << 20)  # F_SETPIPE_SZ, which Python 3.9 doesn't define
+                fcntl.fcntl(self.input, fcntl.F_SETPIPE_SZ, 1 << 20)
 
     def __exit__(self, exc_type: type[BaseException] | None, *_: object) -> None:
         try:

@@ -9,11 +9,10 @@ from collections import deque
 from collections.abc import Callable, Generator, Iterable, Sequence
 from contextlib import AbstractContextManager, closing, nullcontext
 from dataclasses import dataclass, field
-from functools import partial
+from functools import cached_property, partial
 from hashlib import blake2b
 from typing import Any, NamedTuple
 
-from .._base.forks import cached_property
 from .._base.system import is_unix
 from .._base.warning import warn
 from .._batches.step import Step

@@ -3,7 +3,6 @@
 import functools
 import itertools
 import multiprocessing
-import pkgutil
 import random
 import subprocess
 import sys
@@ -334,21 +333,6 @@ def test_fork_while_thread_copies_batch_does_not_deadlock(photos):
         finally:
             forked.set()
         assert reading.result() == 3
-
-
-def test_no_class_uses_lock_based_functools_cached_property():
-    modules = [
-        module.name for module in pkgutil.walk_packages(shardfeed.__path__, "shardfeed.") if module.name in sys.modules
-    ]
-    classes = [value for name in modules for value in vars(sys.modules[name]).values() if isinstance(value, type)]
-    ours = [kind for kind in classes if kind.__module__.startswith("shardfeed")]
-    assert len(ours) > 50
-    assert not [
-        (kind, name)
-        for kind in ours
-        for name, value in vars(kind).items()
-        if isinstance(value, functools.cached_property)
-    ]
 
 
 def test_fork_blocks_while_reader_process_is_starting():

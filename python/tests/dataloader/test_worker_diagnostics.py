@@ -171,8 +171,7 @@ def test_error_without_workers_keeps_its_text_and_gets_a_note():
     with pytest.raises(ValueError) as caught:
         list(DataLoader(Rows({BAD: "raise"}), 4))
     assert str(caught.value) == "corrupt file"
-    if sys.version_info >= (3, 11):
-        assert caught.value.__notes__ == ["The error occurred in batch 9, with the rows 36, 37, 38, 39."]
+    assert caught.value.__notes__ == ["The error occurred in batch 9, with the rows 36, 37, 38, 39."]
 
 
 def test_dataset_loader_reference_cycle_is_garbage_collected():

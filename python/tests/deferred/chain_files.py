@@ -49,7 +49,6 @@ def common_files():
     plain = encode(photo, "JPEG")
     yield "optimized.jpg", encode(photo, "JPEG", optimize=True)
     yield "coarse.jpg", encode(photo, "JPEG", quality=2)
-    # Pillow versions before 10.2 ignore the next three options.
     yield "restart-blocks.jpg", encode(photo, "JPEG", restart_marker_blocks=5)
     yield "restart-rows.jpg", encode(photo, "JPEG", restart_marker_rows=1)
     yield "without-ycbcr.jpg", encode(photo, "JPEG", keep_rgb=True)

@@ -9,10 +9,9 @@ torchvision = pytest.importorskip("torchvision")
 from chains import always_recording  # noqa: F401
 from PIL import Image
 from test_decoders import compare_decoding, make_image_bytes
-from test_guarantees import compare_rows, needs_pending_tensors
+from test_guarantees import compare_rows
 
 
-@needs_pending_tensors
 @pytest.mark.filterwarnings("ignore::DeprecationWarning")
 def test_path_is_deferred_only_if_decoder_accepts_paths(tmp_path):
     pytest.importorskip("torchvision", minversion="0.20")  # the first version whose decode_image accepts a path

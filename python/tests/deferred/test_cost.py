@@ -12,7 +12,7 @@ pytest.importorskip("torchvision")
 
 from chain_files import encode, picture
 from PIL import Image
-from test_guarantees import Rows, compare_loaders, needs_pending_tensors, open_image, thumbnail
+from test_guarantees import Rows, compare_loaders, open_image, thumbnail
 from torchvision.transforms import functional
 
 from shardfeed import DataLoader
@@ -99,7 +99,6 @@ def test_deferring_continues_when_faster(monkeypatch):
     assert "to measure" in stats["reason"]
 
 
-@needs_pending_tensors
 @pytest.mark.parametrize("format", ["JPEG", "BMP"])
 def test_large_downscale_is_deferred_without_timing_trial(monkeypatch, format):
     file = encode(picture(0, (640, 480)), format)

@@ -14,12 +14,12 @@ torchvision = pytest.importorskip("torchvision")
 
 from chain_files import encode, picture
 from chains import always_recording, format_error, summarize, pixels  # noqa: F401
-from test_guarantees import Rows, compare_loaders, needs_pending_tensors
+from test_guarantees import Rows, compare_loaders
 
 from shardfeed import DataLoader
 from shardfeed._deferred import is_pending
 
-pytestmark = [needs_pending_tensors, pytest.mark.filterwarnings("ignore::DeprecationWarning")]
+pytestmark = pytest.mark.filterwarnings("ignore::DeprecationWarning")
 
 
 def as_tensor(file):

@@ -45,16 +45,13 @@ from torchvision import datasets, transforms, tv_tensors
 from torchvision.transforms import functional, v2
 
 from shardfeed import DataLoader
-from shardfeed._deferred import check, images, is_pending, specs, recording, tensors
+from shardfeed._deferred import check, images, is_pending, specs, recording
 from shardfeed._imaging.interception import thread
 from shardfeed._imaging.runner import NativeRunner
 
 ROWS, BATCH = 12, 4
 SIZE = 64, 56
 with_and_without_workers = pytest.mark.parametrize("workers", [0, 1])
-needs_pending_tensors = pytest.mark.skipif(
-    not tensors._CAN_DEFER, reason="tensors are computed at once before PyTorch 2.3"
-)
 
 
 @functools.cache
@@ -266,7 +263,6 @@ def test_multiple_crops_match_pytorch(workers):
     assert compare_rows(make_three_crops, workers)["samples"] == ROWS
 
 
-@needs_pending_tensors
 def test_crops_of_one_image_share_one_source(requests):
     compare_rows(make_three_crops)
     assert [[len(source["Results"]) for source in sources] for sources in requests] == [[3] * BATCH] * (ROWS // BATCH)
@@ -397,7 +393,6 @@ TENSOR_USES = {
 }
 
 
-@needs_pending_tensors
 @pytest.mark.parametrize("use", TENSOR_USES)
 def test_non_deferrable_tensor_operations_match_pytorch(use):
     check_operation(tensor, TENSOR_USES[use])
@@ -412,7 +407,6 @@ def test_operands_with_same_repr_are_not_confused(workers):
     assert compare_rows(read, workers)["samples"] == ROWS
 
 
-@needs_pending_tensors
 def test_stack_honors_tv_tensors_return_type():
     def stack(image):
         with tv_tensors.set_return_type("TVTensor"):
@@ -421,7 +415,6 @@ def test_stack_honors_tv_tensors_return_type():
     check_operation(lambda row: v2.ToImage()(thumbnail(row)), stack)
 
 
-@needs_pending_tensors
 def test_torch_compile_in_dataset_stops_deferring():
     """Calling a torch.compile function in the Dataset returns correct results, and stops further deferring.
 
@@ -449,7 +442,6 @@ def test_to_dlpack_exports_computed_values():
     check_operation(tensor, lambda value: torch.from_dlpack(to_dlpack(value)).add_(1))
 
 
-@needs_pending_tensors
 def test_assigning_pending_tensor_to_data_raises_with_advice():
     def read(row):
         other = torch.zeros(1)
@@ -479,7 +471,6 @@ def test_v2_transforms_dispatch_on_image_class(transform, workers):
     )
 
 
-@needs_pending_tensors
 def test_stray_pending_subclass_is_found_after_gc():
     def read(row):
         stray = torch.ones(2).as_subclass(type(tensor(row)))
@@ -498,7 +489,6 @@ def test_default_collate_dispatches_on_image_class(workers, monkeypatch):
     assert compare_rows(lambda row: v2.ToImage()(thumbnail(row)), workers)["samples"] == ROWS
 
 
-@needs_pending_tensors
 def test_a_tv_image_stays_pending():
     steps = v2.Compose([v2.ToImage(), v2.ToDtype(torch.float32, scale=True), v2.Normalize([0.5], [0.2])])
     assert compare_rows(lambda row: steps(thumbnail(row)))["reason"] == ""
@@ -647,9 +637,8 @@ def test_threads_decode_and_resize_shared_image_once(convert, monkeypatch):
             return list(pool.map(numpy.asarray, tiles))
 
     stats = compare_loaders(lambda: Rows(read, 1), batch_size=1, collate_fn=list)
-    if tensors._CAN_DEFER or convert is not functional.to_tensor:
-        assert calls == ["decode", "resize"]
-        assert "in another thread (1 times)" in stats["reason"]
+    assert calls == ["decode", "resize"]
+    assert "in another thread (1 times)" in stats["reason"]
 
 
 def test_replayed_copies_share_no_pixels():
@@ -892,11 +881,10 @@ def test_stats_count_native_and_python_samples(workers):
     [
         (lambda row: numpy.array(thumbnail(row)), "numpy.asarray"),
         (lambda row: thumbnail(row).getpixel((0, 0)), "PIL.Image.getpixel"),
-        pytest.param(lambda row: tensor(row).sum(), "torch.Tensor.sum", marks=needs_pending_tensors),
+        (lambda row: tensor(row).sum(), "torch.Tensor.sum"),
         pytest.param(
             lambda row: functional.autocontrast(tensor(row)),
             "torch.Tensor.amin in torchvision's autocontrast",
-            marks=needs_pending_tensors,
         ),
     ],
 )
@@ -939,7 +927,6 @@ def test_stats_report_partial_deferring_for_cached_dataset():
     assert "only some batches" in stats["reason"]
 
 
-@needs_pending_tensors
 def test_stats_count_deferred_transform_as_native(tmp_path):
     (tmp_path / "cats").mkdir()
     (tmp_path / "cats" / "0.jpg").write_bytes(make_jpeg_bytes(0))
@@ -980,7 +967,6 @@ def test_large_image_list_is_split_across_requests(monkeypatch, requests):
     assert list(map(len, requests)) == [2, 2, 2]
 
 
-@needs_pending_tensors
 @pytest.mark.parametrize(
     "read, collate", [(tensor, None), (thumbnail, list), (make_nested_sample, None), (make_dataclass_sample, list)]
 )
@@ -999,7 +985,6 @@ def test_memory_held_by_deferred_files_is_bounded(read, collate, monkeypatch):
     assert size < max(sizes) <= 4 * size  # the cost estimate also keeps the last file sent to Go alive
 
 
-@needs_pending_tensors
 def test_falls_back_to_pillow_if_split_requests_fail(monkeypatch):
     monkeypatch.setattr(recording, "_MOST_IN_CALL", 1)
     monkeypatch.setattr(NativeRunner, "compute", lambda *_: None)
@@ -1012,7 +997,6 @@ def test_falls_back_to_pillow_at_memory_limit_without_go(monkeypatch):
     assert compare_rows(make_nested_sample)["samples"] == 0
 
 
-@needs_pending_tensors
 def test_large_files_add_little_to_peak_memory(tmp_path):
     Image.fromarray(numpy.random.default_rng(0).integers(0, 255, (1200, 1600, 3), "uint8")).save(
         tmp_path / "large.jpg", quality=100, subsampling=0
@@ -1034,7 +1018,6 @@ def test_large_files_add_little_to_peak_memory(tmp_path):
     assert ours <= peak_in_worker(data.DataLoader)[0] + 100
 
 
-@needs_pending_tensors
 def test_large_stacked_batch_is_split_across_requests(monkeypatch, requests):
     monkeypatch.setattr(recording, "_MOST_IN_CALL", 2 * max(len(make_jpeg_bytes(row)) for row in range(BATCH)))
     assert compare_loaders(lambda: Rows(tensor, BATCH))["samples"] == BATCH

@@ -15,11 +15,11 @@ transformers = pytest.importorskip("transformers")
 
 from chains import always_recording, format_error, summarize, pixels  # noqa: F401
 from PIL import Image
-from test_guarantees import Rows, compare_loaders, needs_pending_tensors, open_image
+from test_guarantees import Rows, compare_loaders, open_image
 from torchvision.transforms import functional
 from transformers import image_transforms
 
-from shardfeed._deferred import arrays, handlers, is_pending, processors, tensors
+from shardfeed._deferred import arrays, handlers, is_pending, processors
 from shardfeed._frameworks import patches
 from shardfeed._imaging.interception import thread
 
@@ -68,10 +68,8 @@ def compare_processing(process, rows=2):
             result = process(row)
         except (RuntimeError, TypeError, ValueError) as error:
             result = {"error": format_error(error)}
-        if recording is not None and tensors._CAN_DEFER:
+        if recording is not None:
             deferred.append(is_pending(result.get("pixel_values")) and not recording.forced)
-        elif recording is not None:  # this PyTorch version cannot defer tensors, so Go computes them immediately
-            deferred.append(set(recording.forced) == {"the conversion to a tensor"})
         return result
 
     compare_loaders(lambda: Rows(read, rows), batch_size=rows, collate_fn=list, loop=snapshot)
@@ -211,7 +209,6 @@ def test_resize_after_rescale_uses_rescaled_values():
     compare_processing(process)
 
 
-@needs_pending_tensors
 def test_self_check_leaves_user_tensors_pending():
     processor = make_clip_processor()
 
@@ -222,7 +219,6 @@ def test_self_check_leaves_user_tensors_pending():
     assert compare_processing(process) == [True, True]
 
 
-@needs_pending_tensors
 def test_pending_tensor_input_does_not_pause_deferring():
     processor = make_clip_processor("")
     handlers._is_pillow_class.cache_clear()

@@ -20,14 +20,14 @@ torchvision = pytest.importorskip("torchvision")
 from chain_files import encode, picture
 from chains import always_recording, format_error, summarize, pixels  # noqa: F401
 from PIL import Image
-from test_guarantees import ROWS, Rows, compare_loaders, compare_rows, needs_pending_tensors
+from test_guarantees import ROWS, Rows, compare_loaders, compare_rows
 from torchvision.transforms import v2
 
 from shardfeed import DataLoader
 from shardfeed._deferred import is_pending, request, specs
 from shardfeed._imaging.runner import NativeRunner
 
-pytestmark = [needs_pending_tensors, pytest.mark.filterwarnings("ignore::DeprecationWarning")]
+pytestmark = pytest.mark.filterwarnings("ignore::DeprecationWarning")
 
 PROGRAMS = int(os.environ.get("SHARDFEED_TEST_TENSOR_PROGRAMS", 400))
 MAX_ELEMENTS = 40_000

@@ -72,7 +72,7 @@ def test_worker_with_default_start_method_runs_natively():
     assert warned == []
 
 
-@pytest.mark.parametrize("version", ["8.4.0", "99.0.0"])
+@pytest.mark.parametrize("version", ["11.2.1", "99.0.0"])
 @pytest.mark.parametrize("options", [{}, {"num_workers": 2, "multiprocessing_context": "fork"}])
 def test_unsupported_pillow_version_warns_once(version, options, monkeypatch):
     monkeypatch.setattr(PIL, "__version__", version)

@@ -110,7 +110,7 @@ def test_reading_only_the_first_frame_reads_no_extra_bytes(tmp_path):
 
 
 def test_whole_reads_stop_when_pixels_are_no_longer_needed(path):
-    if io.DEFAULT_BUFFER_SIZE > path.stat().st_size // 20:  # since Python 3.14, opening the file would read half of it
+    if io.DEFAULT_BUFFER_SIZE > path.stat().st_size // 20:  # opening the file would read half of it
         write_image(path, side=1500, quality=95)
     counts = load(lambda index: bytes_read_by_open(path, needs_pixels=index < 64), count=80)
     assert counts[63] == path.stat().st_size
@@ -312,7 +312,6 @@ def test_pixels_and_errors_match_pillow(tmp_path, monkeypatch, name, options, ke
     assert load(lambda _: describe(path), count=4) == 4 * [describe(path)]
 
 
-@pytest.mark.skipif(not hasattr(Image, "WARN_POSSIBLE_FORMATS"), reason="requires a newer Pillow")
 def test_warning_of_image_open_is_not_repeated(tmp_path, monkeypatch):
     path = write_image(tmp_path / "truncated.png", side=8)
     os.truncate(path, 10)

@@ -135,7 +135,6 @@ def test_elastic_resume_rejects_incompatible_loader(before, after, words, rank, 
         run_rank(rank, ranks, state, **after)
 
 
-@pytest.mark.skipif(not hasattr(DataLoader([]), "in_order"), reason="this PyTorch has no in_order")
 def test_elastic_resume_rejects_out_of_order_loading():
     _, state = run_rank(0, 2, count=3, options=dict(num_workers=2, in_order=False))
     with pytest.raises(ValueError, match="in_order=False"):

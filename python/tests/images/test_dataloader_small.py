@@ -230,7 +230,6 @@ def test_mid_epoch_resume_matches_uninterrupted_run(workers_before, workers_afte
 @pytest.mark.parametrize("seed", range(24))
 def test_random_native_pipelines_match_python(seed):
     data = make_in_memory_dataset(["CIFAR10", "MNIST"][seed % 2], v1.Compose(PipelineGenerator(seed).recipe()))
-    warnings.filterwarnings("ignore", "The default value of the antialias")  # emitted by old torchvision versions
     torch.manual_seed(seed)
     try:
         same_as_python(data, collate_fn=collate_for_comparison)

@@ -92,13 +92,13 @@ def test_torchvision_presets_translate_fully_to_native_ops(module):
         assert (len(steps.ops), steps.reason) == (len(start + end), "")
 
 
-@pytest.mark.parametrize("version, width_first", [("9.5.0.post1", True), ("12.1.0", True), ("13.0.0", False)])
+@pytest.mark.parametrize("version, width_first", [("11.3.0.post1", True), ("12.1.0", True), ("13.0.0", False)])
 def test_resize_axis_order_depends_on_pillow_version(monkeypatch, version, width_first):
     monkeypatch.setattr("PIL.__version__", version)
     assert translate(v1.Resize(8)).ops[0]["WidthFirst"] is width_first
 
 
-@pytest.mark.parametrize("version, rounds", [("9.5.0.post1", False), ("13.0.0", False), ("13.1.0", True)])
+@pytest.mark.parametrize("version, rounds", [("11.3.0.post1", False), ("13.0.0", False), ("13.1.0", True)])
 def test_color_rounding_depends_on_pillow_version(monkeypatch, version: str, rounds: bool) -> None:
     monkeypatch.setattr("PIL.__version__", version)
     for transform in v1.ColorJitter(0.4), v1.RandAugment(), v1.TrivialAugmentWide():

@@ -18,7 +18,7 @@ import urllib.error
 import numpy
 import pytest
 
-from shardfeed import DataLoader, Dataset, Loader, Stream, write
+from shardfeed import Dataset, Loader, Stream, write
 from shardfeed._data.blame import is_bad_row
 from shardfeed._workers.monitoring.diagnostics import Diagnostics
 from shardfeed._workers.processes.worker import Worker
@@ -252,13 +252,3 @@ def test_no_exit_code_is_reported_for_a_running_worker():
 def test_cuda_error_in_forked_worker_suggests_zero_workers(read):
     with pytest.raises(RuntimeError, match="num_workers=0"):
         read(RuntimeError("Cannot re-initialize CUDA in forked subprocess. Use the 'spawn' start method"), 10, 1)
-
-
-@pytest.mark.parametrize("kind", [Loader, DataLoader])
-def test_torch_without_numpy_support_suggests_older_numpy(kind):
-    def break_numpy(_):
-        torch.Tensor.numpy = lambda *_, **__: throw(RuntimeError("Numpy is not available"))
-
-    with pytest.raises(RuntimeError, match="numpy<2") as caught:
-        list(kind(Samples(4, lambda i: torch.ones(2)), 2, num_workers=1, worker_init_fn=break_numpy))
-    assert "picklable" not in str(caught.value)

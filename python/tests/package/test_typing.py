@@ -69,7 +69,6 @@ def test_type_hint_matches_accepted_values(tmp_path, option):
         Dataset(tmp_path / "a.json", **{option: "other"})
 
 
-@pytest.mark.skipif(sys.version_info < (3, 10), reason="the annotations use |")
 def test_images_accepts_every_literal_in_its_type_hints():
     hints = typing.get_type_hints(Images.__init__)
     for name in "crop", "interpolation", "mode":
@@ -88,7 +87,6 @@ def test_typing_only_modules_are_not_imported_at_run_time():
     assert subprocess.check_output([sys.executable, "-c", program], text=True) == "set()\n"
 
 
-@pytest.mark.skipif(sys.version_info < (3, 10), reason="annotations such as int | None need Python 3.10")
 @pytest.mark.parametrize("kind", [Dataset, Images, Loader, shardfeed.Stream])
 def test_annotations_resolve_at_run_time(kind):
     methods = [

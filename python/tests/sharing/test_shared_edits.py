@@ -16,8 +16,7 @@ from warned import does_not_warn, warns_once
 
 
 def reports_lost_edit(words="the change is lost"):
-    """Expect an error. Before Python 3.11, a lost edit cannot be told from a temporary one."""
-    return pytest.raises(RuntimeError, match=words) if sys.version_info >= (3, 11) else warns_once(words)
+    return pytest.raises(RuntimeError, match=words)
 
 
 def clear_first_turn(row):
@@ -222,7 +221,6 @@ def test_rereading_edited_item_in_base_class_raises():
         EditedChats(operator.getitem)[3]
 
 
-@pytest.mark.skipif(sys.version_info < (3, 11), reason="a lost edit causes only a warning")
 @pytest.mark.parametrize("options", [{"num_workers": 0}, {"num_workers": 1}, {"num_workers": 1, "skip_bad": 64}])
 @pytest.mark.parametrize("kind", ["DataLoader", "Loader"])
 def test_lost_edit_stops_loader_until_item_is_read_once(kind, options):
@@ -278,7 +276,6 @@ def append_in_loop(rows):
         rows[index]["turns"].append(None)
 
 
-@pytest.mark.skipif(sys.version_info < (3, 11), reason="a lost edit causes only a warning")
 @pytest.mark.parametrize(
     "edit", [assign_once, assign_once_to_variable, delete_in_counted_loop, assign_in_nested_loop, append_in_loop]
 )
@@ -359,7 +356,6 @@ def test_temporary_edit_in_loop_only_warns(count):
     assert sizes == [3] * 9
 
 
-@pytest.mark.skipif(sys.version_info < (3, 11), reason="a lost edit causes only a warning")
 def test_lost_edit_raises_after_warning_about_temporary_edit():
     rows = shared(chats(9))
     with warns_once("If the change is meant to be temporary"):

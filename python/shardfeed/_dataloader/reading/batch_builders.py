@@ -170,8 +170,7 @@ class BatchBuilder:
 
 def _torch_reads_by_row(dataset: UserDataset) -> bool:
     """Report whether PyTorch would read the rows of a batch one by one, rather than all at once with __getitems__."""
-    subset_getitems = getattr(Subset, "__getitems__", None)  # None in old versions of PyTorch
-    if subset_getitems is not None and getattr(type(dataset), "__getitems__", None) is subset_getitems:
+    if getattr(type(dataset), "__getitems__", None) is Subset.__getitems__:
         return _torch_reads_by_row(dataset.dataset)  # a Subset only forwards the rows to the Dataset that it wraps
     return not getattr(dataset, "__getitems__", None)
 

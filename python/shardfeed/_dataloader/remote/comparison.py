@@ -22,9 +22,7 @@ _STANDARD_LIBRARY = os.path.dirname(os.__file__)
 
 def environment() -> dict[str, str]:
     """Return this machine's CPU instruction set, imported library versions, and hashes of the user's source files."""
-    found = {}
-    with suppress(AttributeError):  # old versions of torch do not report it
-        found["the CPU's instruction set"] = torch.backends.cpu.get_cpu_capability()
+    found = {"the CPU's instruction set": torch.backends.cpu.get_cpu_capability()}
     for name, module in sys.modules.copy().items():
         if name.startswith(("__", "shardfeed.")):
             continue

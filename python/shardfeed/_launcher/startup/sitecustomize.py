@@ -44,7 +44,7 @@ def _run_shadowed():  # type: () -> None
 _DIRECTORY = os.path.dirname(os.path.abspath(__file__))
 
 if __name__ == "sitecustomize":
-    if sys.version_info >= (3, 9):  # noqa: UP036
+    if sys.version_info >= (3, 14):
         _importing = _load("_base/importing.py")
         _load("_launcher", "patching.py")["watch"](_importing["after_import"], _importing["FRAMEWORKS"])
     _run_shadowed()

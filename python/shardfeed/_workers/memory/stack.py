@@ -11,7 +11,6 @@ import numpy
 from ..._base.hints import Array, Collated, Sample
 from ..._batches.memory import is_dense
 from .shared_memory import LARGE
-from .tensor_pickling import add_numpy_version_hint
 
 _MIN_EARLY_BYTES = 2 * LARGE  # the minimum size at which stack_early moves a sample's array into the batch
 
@@ -90,11 +89,7 @@ class Stacker:
         """Return an uninitialized batch whose rows have the type, dtype and shape of `like`."""
         memory = self._allocate(rows * like.nbytes)
         if not isinstance(like, numpy.ndarray):
-            try:
-                memory = sys.modules["torch"].from_numpy(memory)
-            except RuntimeError as error:
-                add_numpy_version_hint(error)  # adds advice if the versions of torch and NumPy are incompatible
-                raise
+            memory = sys.modules["torch"].from_numpy(memory)
         return memory.view(like.dtype).reshape(rows, *like.shape)
 
 

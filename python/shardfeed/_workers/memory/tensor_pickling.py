@@ -9,23 +9,10 @@ from typing import TYPE_CHECKING, Any
 
 from ..._base.hints import Array
 from ..._batches.memory import is_dense
-from ..._data.blame import message_of
 from ..._feed import lazy_images, originals
-from ..outputs.errors import Failure
 
 if TYPE_CHECKING:
     import torch
-
-
-def add_numpy_version_hint(error: RuntimeError) -> bool:
-    """Add advice to `error` if it was caused by incompatible torch and NumPy versions, and report whether it was."""
-    if message_of(error) != "Numpy is not available":
-        return False
-    error.args = (
-        f"{error}. The installed version of torch is not compatible with the installed version of NumPy. "
-        "Run pip install 'numpy<2', or upgrade torch to 2.3 or later.",
-    )
-    return True
 
 
 def dumps(value: object, in_band: Callable[[pickle.PickleBuffer], bool] | None) -> bytes:
@@ -61,10 +48,6 @@ class _Pickler(pickle.Pickler):
             dtype = tensor.dtype
             same_size_integer = getattr(torch, f"int{8 * tensor.element_size()}")
             array = tensor.view(same_size_integer).numpy()
-        except RuntimeError as error:
-            if add_numpy_version_hint(error):  # raise a Failure, so that the value isn't reported as unpicklable
-                raise Failure(error, "a worker while it was sending a tensor") from None
-            raise
         return _rebuild_tensor, (array, order, dtype, subclass, vars(value))
 
 

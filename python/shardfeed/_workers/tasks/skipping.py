@@ -88,7 +88,6 @@ def _clear_frames(error: BaseException | None, seen: set[int]) -> None:
         if not frame.f_code.co_flags & _RESUMABLE_CODE:  # clearing would close a generator that is still in use
             with suppress(RuntimeError):  # the frame is still running
                 frame.clear()
-                _ = frame.f_locals  # before Python 3.13, this refreshes a cached copy of the variables
     _clear_frames(error.__cause__, seen)
     _clear_frames(error.__context__, seen)
 

@@ -41,9 +41,6 @@ def fork_ranks(check, world):
     import torch
 
     port = str(free_port())
-    # Accelerate calls this function when there are several CPU ranks, but PyTorch 2.1 does not have it.
-    if not hasattr(torch.cpu, "set_device"):
-        torch.cpu.set_device = lambda device: None
 
     def start(rank):
         os.environ.update(ACCELERATE_USE_CPU="true")

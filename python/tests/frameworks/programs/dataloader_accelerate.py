@@ -209,9 +209,7 @@ def check(rank, world):
         check_skip_on_unprepared_loader(Stream())
         # ChainDataset has no set_epoch method.
         check_skip_on_unprepared_loader(torch.utils.data.ChainDataset([Stream()]))
-        # Older PyTorch versions cannot copy the Generators that Accelerate holds.
-        if hasattr(torch.Generator, "__setstate__"):
-            assert len(feature_lists(copy.deepcopy(Accelerator().prepare(DataLoader(Rows(), 3))))) == 8 // world
+        assert len(feature_lists(copy.deepcopy(Accelerator().prepare(DataLoader(Rows(), 3))))) == 8 // world
     check_pytorch_loader_is_unaffected()
     if world == 1:
         check_unexpected_loader_class_warns()

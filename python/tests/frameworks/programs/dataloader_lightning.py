@@ -15,7 +15,6 @@ from lightning.pytorch.utilities import CombinedLoader
 from common import fork_ranks
 from drop_in import SAVE_AT, Model, Rows, Stream, check_drop_in_replacement, forbid_pytorch_iterator, start_launcher
 from shardfeed import DataLoader, Loader
-from shardfeed._base.oldest import is_before
 from wrong_resumes import refused_then_accepted
 
 logging.getLogger("lightning.pytorch").setLevel(logging.ERROR)
@@ -321,8 +320,7 @@ def check_resume_with_and_without_launcher():
         with pytest.warns(
             UserWarning, match="does not contain the DataLoader's state|before the epoch ended"
         ) as caught:
-            repeated = is_before("lightning", (2, 5))  # older versions count the last batch twice
-            assert len(train_and_get_losses(1, make_pytorch_loader(), resume="stock/step=6.ckpt")) == 6 + repeated
+            assert len(train_and_get_losses(1, make_pytorch_loader(), resume="stock/step=6.ckpt")) == 6
         assert any("does not contain the DataLoader's state" in str(warning.message) for warning in caught)
     # Lightning itself reads only this key. If it were present, resuming would require a loader with load_state_dict.
     assert "combined_loader" not in torch.load("launched-1/step=6.ckpt")["loops"]["fit_loop"]["state_dict"]

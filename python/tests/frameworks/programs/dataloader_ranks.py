@@ -217,8 +217,6 @@ def torchrun(ranks):
 
 if "RANK" in os.environ:
     os.environ.update(ACCELERATE_USE_CPU="true")
-    if not hasattr(torch.cpu, "set_device"):  # see common.fork_ranks
-        torch.cpu.set_device = lambda device: None
     # With several CPU ranks, transformers 4.57 loads the optimizer state to "cpu:0", which torch.load does not
     # support.
     torch.serialization.register_package(

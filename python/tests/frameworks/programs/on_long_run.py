@@ -99,8 +99,6 @@ def check_one_rank(rank, world):
     check_validation()
 
 
-if not hasattr(torch.cpu, "set_device"):  # see common.fork_ranks
-    torch.cpu.set_device = lambda device: None
 long_run.main()
 fork_ranks(check_one_rank, 1)
 fork_ranks(lambda rank, world: check_skip_spike_callback(rank), 2)

@@ -131,7 +131,7 @@ def check_upgrade_advice_depends_on_version(use, features):
 
 
 def check_fit_with_missing_lightning_method():
-    """Check that shardfeed's setup_data wrapper does not call a method that is missing in Lightning 2.1."""
+    """Check that shardfeed's setup_data wrapper does not call a method of Lightning that is missing."""
 
     class Model(lightning.LightningModule):
         def training_step(self, batch):

@@ -8,8 +8,6 @@ from transformers import Trainer, TrainingArguments
 
 from common import fork_ranks
 from drop_in import start_launcher
-from shardfeed._base.oldest import is_before
-from wrong_resumes import accepting_wrong_resume
 
 
 def train(folder, length, resume=None, accumulation=2):
@@ -45,14 +43,7 @@ def check(rank, world):
         for step in 4, 6:
             rest = [(at, row) for at, row in whole if at >= step]
             os.environ["SHARDFEED_STRICT_RESUME"] = "1"
-            if length == 36 and is_before("transformers", (4, 52)):
-                with pytest.raises(ValueError, match="does not count an incomplete step"):
-                    train(folder, length, resume=step)
-                with accepting_wrong_resume("does not count an incomplete step"):
-                    assert train(folder, length, resume=step)[0] != rest[0]
-            else:
-                # Compare only the rows: version 4.52 misses the incomplete optimizer step of a resumed epoch.
-                assert [row for _, row in train(folder, length, resume=step)] == [row for _, row in rest]
+            assert [row for _, row in train(folder, length, resume=step)] == [row for _, row in rest]
 
     del os.environ["SHARDFEED_STRICT_RESUME"]
     with pytest.raises(ValueError, match="saved at epoch 1, but Trainer will resume at epoch 1.33333 and skip"):
