@@ -211,8 +211,8 @@ def concatenate(tokenize: Tokenize, texts: list[str]) -> dict[str, Any]:
     positions = np.arange(len(ids), dtype=np.int32)
     positions[: lengths.sum()] -= np.repeat(lengths.cumsum(dtype=np.int32) - lengths, lengths)
     positions[lengths.sum() :] -= lengths.sum()
-    positions = np.minimum(positions.reshape(-1, LENGTH), np.arange(LENGTH, dtype=np.int32))
-    return {"input_ids": ids.reshape(-1, LENGTH), "position_ids": positions}
+    by_row = np.minimum(positions.reshape(-1, LENGTH), np.arange(LENGTH, dtype=np.int32))
+    return {"input_ids": ids.reshape(-1, LENGTH), "position_ids": by_row}
 
 
 def pack_from_rows(data: Any, tokenize: Tokenize) -> Iterator[Any]:

@@ -199,7 +199,7 @@ class Columns:
             offsets = numpy.cumsum([0, *lengths], dtype="int32")
             return {name: self._convert(items), name + "_offsets": self._convert(offsets)}
 
-        width = lengths.max()
+        width = int(lengths.max())
         if self.pad_multiple:  # Round up in the same way as Go's padding.Length.
             width = (max(1, width) + self.pad_multiple - 1) // self.pad_multiple * self.pad_multiple
         with numpy.errstate(invalid="ignore"):  # Casting NaN to an integer would warn. The check below rejects it.
