@@ -88,7 +88,7 @@ class SamplerTemplate:
 
     def copy(self) -> tuple[Any, list[RandomGenerator]]:
         """Return a new copy of the sampler, and the copy's random number generators, which the caller must seed."""
-        copies = {key: _new_generator_like(generator) for key, generator in self._generators.items()}
+        copies = {key: copy.deepcopy(generator) for key, generator in self._generators.items()}
         sampler = _Unpickler(self._pickled, {**self._shared, **copies}).load()
         generators = [copies.pop(key) for key in self._outer_generator_ids]
         # Give a standard sampler the same order whether or not the program has passed it a generator.
@@ -160,10 +160,3 @@ class _Unpickler(pickle.Unpickler):
 
     def persistent_load(self, key: int) -> object:
         return self._by_id[key]
-
-
-def _new_generator_like(generator: Any) -> Any:
-    """Return an independent random number generator with the same algorithm and device as `generator`."""
-    if hasattr(generator, "device"):  # a torch.Generator, which older versions of torch cannot copy
-        return type(generator)(generator.device)
-    return copy.deepcopy(generator)
