@@ -16,13 +16,11 @@ from collections import deque
 from collections.abc import Callable, Iterable
 from concurrent.futures import ProcessPoolExecutor
 from importlib.metadata import version
-from typing import Any, TypeVar
+from typing import Any
 
 from torch.utils.data import BatchSampler, DistributedSampler
 
 from recipes.meter import timed
-
-_Result = TypeVar("_Result")
 
 
 def start(args: argparse.Namespace, answer: Callable[..., None]) -> Callable[[int], float]:
@@ -71,7 +69,7 @@ def _checksum(sampler: Iterable[int]) -> str:
     return f"{zlib.crc32(array('q', sampler)):08x}"
 
 
-def _call_in_new_process(function: Callable[[Iterable[int]], _Result], sampler: Iterable[int]) -> _Result:
+def _call_in_new_process[Result](function: Callable[[Iterable[int]], Result], sampler: Iterable[int]) -> Result:
     """Call function in a forked process, so that it leaves no memory behind for a later epoch to reuse."""
     with ProcessPoolExecutor(1, multiprocessing.get_context("fork")) as process:
         return process.submit(function, sampler).result()

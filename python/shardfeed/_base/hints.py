@@ -6,7 +6,8 @@ them at run time in ways that a type checker can't follow.
 
 from __future__ import annotations
 
-from typing import Any, Callable
+from collections.abc import Callable
+from typing import Any
 
 import numpy
 

@@ -12,7 +12,7 @@ from __future__ import annotations
 import itertools
 from collections.abc import Callable, Iterator
 from functools import partial
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any
 
 from .interruption import Interruption, retry
 from .step import Step
@@ -20,16 +20,13 @@ from .step import Step
 if TYPE_CHECKING:
     from concurrent.futures import Executor
 
-_Batch = TypeVar("_Batch")
-_Result = TypeVar("_Result")
 
-
-def ahead(
-    function: Callable[[_Batch], _Result],
-    batches: Iterator[tuple[Step, _Batch]],
+def ahead[Batch, Result](
+    function: Callable[[Batch], Result],
+    batches: Iterator[tuple[Step, Batch]],
     thread: Executor,
     next_is_ready: Callable[[], bool],
-) -> Iterator[tuple[Step, _Result]]:
+) -> Iterator[tuple[Step, Result]]:
     """Yield (step, function(batch)) for each batch, running the function on a background thread.
 
     The next batch is submitted early only if next_is_ready reports that fetching it will not block. After Ctrl-C,

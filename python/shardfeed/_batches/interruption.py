@@ -8,9 +8,7 @@ following next() repeats the copy.
 from __future__ import annotations
 
 from collections.abc import Callable, Generator, Iterator
-from typing import Any, TypeVar
-
-_Result = TypeVar("_Result")
+from typing import Any
 
 
 class Interruption:
@@ -24,9 +22,9 @@ class Interruption:
         return self._errors.pop()
 
 
-def retry(
-    function: Callable[[], _Result], wrap: Callable[[Interruption], Any] = lambda interruption: interruption
-) -> Generator[Any, None, _Result]:
+def retry[Result](
+    function: Callable[[], Result], wrap: Callable[[Interruption], Any] = lambda interruption: interruption
+) -> Generator[Any, None, Result]:
     """Return a function's result to `yield from`. After each Ctrl-C, yield wrap(interruption) and call it again."""
     while True:
         try:

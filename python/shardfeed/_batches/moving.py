@@ -149,7 +149,7 @@ class BatchMove:
             try:
                 result = shallow_copy(container) if result is container else result
                 object.__setattr__(result, name, moved)
-            except (AttributeError, TypeError):  # the container cannot be copied, or the attribute cannot be set
+            except AttributeError, TypeError:  # the container cannot be copied, or the attribute cannot be set
                 self._warn(container, f".{name}")
         return result
 

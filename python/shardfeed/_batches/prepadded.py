@@ -62,7 +62,7 @@ def _stack(rows: Sequence[Any]) -> Array | None:
     """Return rows of equal length as a matrix, or None unless they are nonempty sequences of integers."""
     try:
         matrix = numpy.array([row.numpy(force=True) if hasattr(row, "numpy") else row for row in rows])
-    except (ValueError, TypeError):
+    except ValueError, TypeError:
         return None
     return matrix if matrix.ndim == 2 and matrix.size and matrix.dtype.kind in "iu" else None
 

@@ -47,14 +47,15 @@ _Row = TypeVar("_Row")
 _Answer = TypeVar("_Answer")
 
 if TYPE_CHECKING:
+    from typing import Unpack
+
     import torch.utils.data
     from numpy.typing import NDArray
-    from typing_extensions import TypeAlias, Unpack
 
     from .._options.hints import HasRows, HuggingFaceDataset, Numbers, Options, Path, Row, Selection, Strategy
     from .._options.images import Array
 
-    _Counted: TypeAlias = "Dataset | Path | HuggingFaceDataset"
+    type _Counted = Dataset | Path | HuggingFaceDataset
     # PyTorch accepts any indexable object at run time, but its type annotations require this base class.
     _Base = torch.utils.data.Dataset[Any]
 else:

@@ -21,7 +21,7 @@ from .operations import Operation
 from .streamed import Streamed, brace_pattern, stream_transforms
 
 if TYPE_CHECKING:
-    from typing_extensions import Unpack
+    from typing import Unpack
 
     from .._options.hints import Options, Path, Strategy
 else:  # for typing.get_type_hints

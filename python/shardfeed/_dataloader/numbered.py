@@ -65,7 +65,7 @@ def batches(loader: TorchLoader, position: Position, start: int, count: int | No
     lengths = LengthCheck(times, loader.dataset, seed, start)
     gpu = current_gpu()  # another thread may read the batches, and its current GPU would be 0
 
-    def read(start: int, count: int | None) -> Generator[Collated, None, None]:
+    def read(start: int, count: int | None) -> Generator[Collated]:
         assert changes.samplers is not None
         sampled = times.time_sampler(changes.samplers.batches(start, count, lengths, len, _index_batches))
         undelivered: deque[tuple[int, int, Index]] = deque()
@@ -137,7 +137,7 @@ def _fetch(
     undelivered: deque[tuple[int, int, Index]],
     changes: ChangeCheck,
     sharding: ShardingCheck,
-) -> Generator[Collated, None, None]:
+) -> Generator[Collated]:
     """Start the loader's workers, if any, and yield one batch per task.
 
     For each task that was drawn, `undelivered` has the epoch, the batch's number in that epoch, and the indices.

@@ -3,14 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Any, TypeVar
-
-_Result = TypeVar("_Result")
+from typing import Any
 
 
-def get_or_compute(
-    cache: dict[object, _Result], max_size: int, key: object, compute: Callable[..., _Result], *args: Any
-) -> _Result:
+def get_or_compute[Result](
+    cache: dict[object, Result], max_size: int, key: object, compute: Callable[..., Result], *args: Any
+) -> Result:
     """Return cache[key], calling compute(*args) to fill the entry if it is missing or None.
 
     Keys may contain random values, so the cache is cleared when it reaches max_size entries.

@@ -292,7 +292,7 @@ class Calls(Caller):
                     raise self._timeout_error(data.decode(errors="replace"))
                 if timeout:  # the next response gets only the time that remains
                     self._set_socket_timeout(max(deadline - time.monotonic(), 0.001))
-        except socket.timeout:
+        except TimeoutError:
             if not timeout:  # No timeout was set, so this came from one of the user's signal handlers.
                 raise
             raise self._timeout_error("") from None

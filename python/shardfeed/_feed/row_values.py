@@ -7,7 +7,7 @@ unpickles a row.
 from __future__ import annotations
 
 import sys
-from datetime import datetime, timedelta, timezone
+from datetime import UTC, datetime, timedelta
 from itertools import zip_longest
 from typing import Any, NoReturn
 from zoneinfo import ZoneInfo
@@ -19,7 +19,7 @@ from .._options import images as image_options
 from . import image_decoding, lazy_images
 from .calls import decode_failure
 
-_EPOCH = datetime(1970, 1, 1, tzinfo=timezone.utc)
+_EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 
 
 def raise_error(message: str, lacks_library: bool = False) -> NoReturn:

@@ -19,7 +19,7 @@ import io
 import pickle
 from collections.abc import Callable, Iterator, Sequence
 from decimal import Decimal
-from typing import Any, NamedTuple, NoReturn, Union
+from typing import Any, NamedTuple, NoReturn
 
 from .._batches.stored import StoredList
 from .._options import images as image_options
@@ -30,7 +30,7 @@ _WITH_ATTACHMENT = frozenset(
     {"photo", "pixels", "jpeg", "file", "rejected", "original", "remembered", "undecoded", "array"}
 )
 
-_Payload = Union[bytes, bytearray, memoryview]
+_Payload = bytes | bytearray | memoryview
 
 
 class Undecoded(NamedTuple):

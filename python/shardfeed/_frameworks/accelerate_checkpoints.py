@@ -291,7 +291,7 @@ def _was_saved_at_epoch_end(file: Path) -> bool:
                 if not code.name.endswith("PUT")
             ]
         return codes[codes.index(("BINUNICODE", "_iterator_finished")) + 1][0] == "NEWTRUE"
-    except (OSError, StopIteration, ValueError, zipfile.BadZipFile):
+    except OSError, StopIteration, ValueError, zipfile.BadZipFile:
         return False
 
 

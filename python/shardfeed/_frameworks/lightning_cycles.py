@@ -32,7 +32,7 @@ def _cycles_per_epoch(loop: Any, loader: LoaderLike) -> float:
         return 1
     try:
         return int(max(1, math.ceil(max(combined.limits) / max(1, len(loader)))))
-    except (TypeError, OverflowError):  # one of the loaders has no length
+    except TypeError, OverflowError:  # one of the loaders has no length
         return math.inf
 
 

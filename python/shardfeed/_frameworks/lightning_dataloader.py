@@ -18,7 +18,7 @@ import math
 import sys
 import warnings
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any
+from typing import Any, TypeGuard
 from weakref import WeakKeyDictionary, WeakSet
 
 from .._base.warning import ResumeWarning, refuse_resume, warn
@@ -36,8 +36,6 @@ from .wrapping import (
     require_dataloader_class,
 )
 
-if TYPE_CHECKING:
-    from typing_extensions import TypeGuard
 
 _KEY = "shardfeed"
 _EPOCH_RESTARTS = (

@@ -8,22 +8,18 @@ those cases, a single rank's state is saved with a warning.
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import Any, TypeGuard
 
 from .._base.warning import ResumeWarning, warn
 from .._running.gathering import gather
 from .protocols import LoaderLike
 from .wrapping import Function, around, is_loader
 
-if TYPE_CHECKING:
-    from typing_extensions import TypeGuard
-
-_T = TypeVar("_T")
 
 _INTERRUPT_TIMEOUT = 10  # seconds to wait for the other ranks after an exception, which may be local
 
 
-def gather_from_ranks(trainer: Any, value: _T) -> dict[int, _T] | None:
+def gather_from_ranks[T](trainer: Any, value: T) -> dict[int, T] | None:
     """Gather `value` from all ranks into a dict keyed by rank.
 
     If training was interrupted by an exception and the other ranks do not respond, warn and return None.

@@ -417,7 +417,7 @@ _LIGHTNING_RESUMES_LOADER = Feature(
             "self",
             lightning.on_epoch_loop_reset,
             "It takes the count of batches from the checkpoint, which may not be the Loader's.",
-            needs={_EPOCH_LOOP: "batch_progress restarting", _FIT_LOOP: "_data_fetcher", _FETCHER: "done", **_PROGRESS},
+            needs={_EPOCH_LOOP: "batch_progress restarting", **_PROGRESS},
         ),
         Patch(
             _FETCHER,

@@ -61,7 +61,7 @@ def _accepts_parameters(function: Function, expected: list[str]) -> bool:
     try:
         signature = inspect.signature(function)
         signature.bind(*expected)
-    except (TypeError, ValueError):
+    except TypeError, ValueError:
         return False
     for parameter, name in zip(signature.parameters.values(), expected):
         if parameter.kind is parameter.VAR_POSITIONAL:

@@ -5,12 +5,10 @@ from __future__ import annotations
 import functools
 from collections.abc import Callable
 from types import FunctionType
-from typing import TYPE_CHECKING, Any
+from typing import Any, TypeGuard
 
 from .protocols import DataLoaderClass, DataLoaderLike, LoaderLike
 
-if TYPE_CHECKING:
-    from typing_extensions import TypeGuard
 
 Function = Callable[..., Any]  # a framework function or its replacement
 

@@ -16,7 +16,7 @@ import sys
 import weakref
 from collections.abc import Callable, Sequence
 from contextlib import suppress
-from typing import TYPE_CHECKING, NamedTuple, Protocol, Union
+from typing import TYPE_CHECKING, NamedTuple, Protocol
 
 import numpy
 
@@ -32,8 +32,8 @@ if TYPE_CHECKING:
 _SOCKET, _SHARE = 3, 7  # the types of the control messages sent to the process
 _RNG_STATE_SIZE = 5056  # the size in bytes of the state of torch's random number generator
 
-FileBytes = Union[bytes, bytearray, memoryview]
-File = Union[str, FileBytes]  # a file's path or its content
+FileBytes = bytes | bytearray | memoryview
+File = str | FileBytes  # a file's path or its content
 
 
 class Unavailable(Exception):

@@ -59,7 +59,7 @@ class Snapshot:
 def _module_code(name: str) -> CodeType | None:
     try:
         code: CodeType | None = importlib.util.find_spec(name).loader.get_code(name)  # type: ignore[union-attr]
-    except (AttributeError, ImportError, OSError, SyntaxError, ValueError):
+    except AttributeError, ImportError, OSError, SyntaxError, ValueError:
         return None
     return code
 

@@ -12,12 +12,11 @@ from collections import Counter
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass, field
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 from .._base.memory_files import memory_file
 from .._base.warning import warn
 
-_Value = TypeVar("_Value")
 
 # The values of Report.reason for which native execution is possible, but has little or nothing to gain.
 NO_CALLS = (
@@ -41,7 +40,7 @@ def is_enabled() -> bool:
     return os.environ.get("SHARDFEED_NATIVE") != "0"
 
 
-def add_to_cache(cache: dict[str, _Value], key: str, value: _Value) -> None:
+def add_to_cache[Value](cache: dict[str, Value], key: str, value: Value) -> None:
     """Set cache[key] to value, and evict the oldest entry if the cache exceeds its size limit."""
     cache[key] = value
     if len(cache) > _MAX_CACHE_ENTRIES:

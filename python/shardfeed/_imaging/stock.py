@@ -133,7 +133,7 @@ def patched(transform: Transform) -> str:
 def _is_up_to_date(check: _ClassCheck) -> bool:
     try:
         return all(map(operator.eq, check.views, check.copies))
-    except (RuntimeError, ValueError):  # an attribute was replaced by an array, whose == has no truth value
+    except RuntimeError, ValueError:  # an attribute was replaced by an array, whose == has no truth value
         return False
 
 

@@ -30,7 +30,7 @@ from .._running.stats import Times
 from .reader import Reader
 from .sampler import OwnSampler
 
-_Batches = Generator[tuple[Step, Any], None, None]
+_Batches = Generator[tuple[Step, Any]]
 
 _CALLERS = 4  # enough to see past a program's helper functions; the outermost frames depend on how a rank was started
 _OWN_DATA = "If each rank should read all rows of its own data, pass rank=0, world_size=1."

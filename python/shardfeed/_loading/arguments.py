@@ -7,7 +7,7 @@ import importlib
 import multiprocessing
 import re
 from collections.abc import Callable, Mapping
-from typing import Any, TypeVar, cast
+from typing import Any, cast
 
 from .._data.holdout import replaces_rows
 from .._data.source import Source
@@ -20,10 +20,9 @@ _INSTEAD = {
     "generator": "Pass seed=generator.initial_seed() (the same on all ranks), or pass the generator to a sampler.",
     "pin_memory_device": "Use pin_memory=True or the device argument instead.",
 }
-_Function = TypeVar("_Function", bound=Callable[..., None])
 
 
-def record_keywords(init: _Function) -> _Function:
+def record_keywords[Function: Callable[..., None]](init: Function) -> Function:
     """Decorate a constructor so that it receives the names of the caller's keyword arguments, as _keywords.
 
     This lets the constructor distinguish a default from the same value passed explicitly.
@@ -33,7 +32,7 @@ def record_keywords(init: _Function) -> _Function:
     def wrapper(*arguments: object, **keywords: object) -> None:
         init(*arguments, **keywords, _keywords=list(keywords))
 
-    return cast(_Function, wrapper)
+    return cast(Function, wrapper)
 
 
 def reading_options(arguments: Mapping[str, object], options: dict[str, Any]) -> dict[str, Any]:

@@ -31,7 +31,7 @@ class Dispatcher:
 
     def results(
         self, steps: Iterator[Step], next_epoch_steps: Iterator[Step] | None, lookahead: int
-    ) -> Generator[tuple[Step, Any], None, None]:
+    ) -> Generator[tuple[Step, Any]]:
         """Yield each step with its result, in order. Raise Failure if a step failed.
 
         next_epoch_steps is None without overlap_epochs.

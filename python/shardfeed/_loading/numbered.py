@@ -6,7 +6,7 @@ import itertools
 from collections.abc import Callable, Generator, Iterator
 from contextlib import closing
 from functools import partial
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 from .._batches.interruption import Interruption
 from .._batches.step import Step
@@ -28,8 +28,7 @@ from .reader import Reader, has_streams
 from .runner import Runner, code_by_name
 from .sampler import OwnSampler
 
-_Item = TypeVar("_Item")
-_Batches = Generator[tuple[Step, Any], None, None]
+_Batches = Generator[tuple[Step, Any]]
 
 
 class LoaderParts(NamedTuple):
@@ -63,7 +62,7 @@ def batches(parts: LoaderParts, start: int, count: int | None) -> ClosableIterat
     )
     sharding = None if sampler is None else sharding_check(reader, sampler, times, is_numbered=True)
 
-    def read(start: int, count: int | None) -> Generator[Any, None, None]:
+    def read(start: int, count: int | None) -> Generator[Any]:
         if sampler is not None and changes.samplers is not None:
             steps = times.time_sampler(_custom_sampler_steps(reader, sampler, changes.samplers, start, count, lengths))
             raw = reader.read_batches(steps) if runner is None else runner.batches(reader, 0, steps, times)
@@ -111,12 +110,12 @@ def _check_can_read_batch(parts: LoaderParts, runner: Runner | None) -> None:
         raise Refusal.OTHER_THREAD.error()
 
 
-def _chain_epochs(
-    read_epoch: Callable[[int, int, bool], Generator[_Item, None, None]],
+def _chain_epochs[Item](
+    read_epoch: Callable[[int, int, bool], Generator[Item]],
     epoch_length: int,
     start: int,
     count: int | None,
-) -> Generator[_Item, None, None]:
+) -> Generator[Item]:
     """Concatenate all epochs, and yield `count` items starting at index `start`. If `count` is None, never stop.
 
     `read_epoch` yields the items of one epoch. It is Reader.batches or Reader.steps.
@@ -150,7 +149,7 @@ def _custom_sampler_steps(
 
 def _move_and_collate(
     parts: LoaderParts, raw_batches: _Batches, changes: ChangeCheck, next_is_ready: Callable[[], bool]
-) -> Generator[Any, None, None]:
+) -> Generator[Any]:
     """Move each batch to its device, apply the Loader's collate_fn, and yield the result."""
     reader, times = parts.reader, parts.times
     parts.position.save_check.note_numbered_batches()

@@ -33,7 +33,7 @@ from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import dataclass
 from functools import cached_property
-from typing import Any, NamedTuple, Optional
+from typing import Any, NamedTuple
 
 from .._base.call_stack import calling_lines
 from .._base.peeks import is_several_steps
@@ -54,7 +54,7 @@ from .saving import build_state, run_settings, with_bookmarks, with_own_flag
 from .states import BOOKMARKS, OWN_SAMPLER, SamplerInfo, State, sampler_info
 
 # (last delivered step, start of the iteration, settings, sampler's epoch, epoch that the program last set)
-_Snapshot = tuple[Optional[Step], State, State, Optional[int], Optional[int]]
+_Snapshot = tuple[Step | None, State, State, int | None, int | None]
 
 _HISTORY = 16  # the number of next() calls that state_dict can rewind
 _REPEAT_STRIDE = 2**40  # larger than any real epoch number; see Position.seed_epoch

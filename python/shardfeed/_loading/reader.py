@@ -259,7 +259,7 @@ class Reader:
             warn(f"Starting a second epoch will fail: {problem}.")
         return problem
 
-    def batches(self, epoch: int, skip: int, prefetch_next: bool) -> Generator[tuple[Step, Batch], None, None]:
+    def batches(self, epoch: int, skip: int, prefetch_next: bool) -> Generator[tuple[Step, Batch]]:
         """Yield an epoch's batches, starting at batch `skip`. If prefetch_next is set, also prefetch the next epoch."""
         end = self.table_of(epoch)["batches"]
         if skip >= end:
@@ -334,7 +334,7 @@ class Reader:
         """Report whether the next batch is ready."""
         return self.feed is not None and self.feed.has_batch()
 
-    def read_batches(self, steps: Iterator[Step]) -> Generator[tuple[Step, Batch], None, None]:
+    def read_batches(self, steps: Iterator[Step]) -> Generator[tuple[Step, Batch]]:
         """Read and yield the batches whose rows a custom sampler has chosen. The steps may span several epochs."""
         feed = self.ensure_ready()
         steps = validate_steps(self, steps)
@@ -365,7 +365,7 @@ class Reader:
             for queue in queues.values():
                 feed.end(queue)
 
-    def steps(self, epoch: int, skip: int, prefetch_next: bool) -> Generator[Step, None, None]:
+    def steps(self, epoch: int, skip: int, prefetch_next: bool) -> Generator[Step]:
         """Yield a Step for each batch that the built-in sampler produces in `epoch`, omitting the first `skip`.
 
         A Step lists the batch's row indices, and the positions from which their random seeds are derived.

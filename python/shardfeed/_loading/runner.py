@@ -46,7 +46,7 @@ from .reader import Reader
 from .starting import Workers
 from .steps import resolve_steps, with_replacements
 
-Results = Generator[tuple[Step, Result], None, None]
+Results = Generator[tuple[Step, Result]]
 
 _STATEFUL_WARNING = (
     "%s The transform's state is not shared between workers, and is lost when training resumes. "
@@ -124,9 +124,7 @@ class Runner:
         self._resumed_at = f"{epoch} {skip}" if takes_over else ""
         self._is_restart = False
 
-    def batches(
-        self, reader: Reader, epoch: int, steps: Iterator[Step], times: Times
-    ) -> Generator[tuple[Step, Any], None, None]:
+    def batches(self, reader: Reader, epoch: int, steps: Iterator[Step], times: Times) -> Generator[tuple[Step, Any]]:
         """Run the user's code on the rows that each step lists, and yield (step, batch) pairs."""
         feed = reader.ensure_ready()
         spec = self._batch_spec(reader, epoch, times)
@@ -224,7 +222,7 @@ class Runner:
 
     def _dispatch(
         self, dispatcher: Dispatcher, spec: BatchSpec, steps: Iterator[Step], reader: Reader, pacer: Pacer
-    ) -> Generator[tuple[Step, Any], None, None]:
+    ) -> Generator[tuple[Step, Any]]:
         """Return a generator that sends the steps to the workers, and yields each step with its result."""
         # Planning a step advances a Stream, so its next epoch cannot be prefetched speculatively.
         may_overlap = self.overlaps and not reader.table["streams"]

@@ -152,7 +152,7 @@ class OwnSampler:
         """Return the number of batches per epoch, or None if the sampler does not support len()."""
         try:
             return self.batch_count()
-        except (TypeError, NotImplementedError):
+        except TypeError, NotImplementedError:
             return None
 
     def estimate_indices(self) -> tuple[int, int]:

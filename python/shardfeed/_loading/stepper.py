@@ -56,7 +56,7 @@ class Stepper:
         """Return hashes, by name, that change if a file is replaced or touched: see feed.fileFingerprints in Go."""
         return dict(self._reader.calls().call({"Stamp": True}))
 
-    def steps(self, row_range: range, max_rows: Callable[[], int]) -> Generator[Step, None, None]:
+    def steps(self, row_range: range, max_rows: Callable[[], int]) -> Generator[Step]:
         """Yield batches of row indices that cover row_range. max_rows returns the size limit for each batch."""
         steps = self._steps_in_range(row_range)
         with closing(steps):
@@ -68,7 +68,7 @@ class Stepper:
                 first = step.positions[0]
                 yield step._replace(positions=range(first, first + len(step.samples)), sources=None)
 
-    def _steps_in_range(self, row_range: range) -> Generator[Step, None, None]:
+    def _steps_in_range(self, row_range: range) -> Generator[Step]:
         """Yield the Loader's steps that overlap row_range, trimmed to it. The reader process prefetches their rows.
 
         With a batch size of 4, range(6, 10) gives positions 6 and 7 of step 1, and then 8 and 9 of step 2.
@@ -82,9 +82,7 @@ class Stepper:
             if step.samples[within]:
                 yield step._replace(samples=step.samples[within], positions=step.positions[within])
 
-    def run(
-        self, steps: Iterator[Step], has_one_worker: bool, seed_warning: str
-    ) -> Generator[tuple[Step, Any], None, None]:
+    def run(self, steps: Iterator[Step], has_one_worker: bool, seed_warning: str) -> Generator[tuple[Step, Any]]:
         """Yield each step with its collated batch.
 
         With has_one_worker, at most one worker is started. seed_warning is the text of the warning to show if the

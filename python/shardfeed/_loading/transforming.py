@@ -131,7 +131,7 @@ class LocalJobRunner:
             poll.register(calls.socket, select.POLLIN)
             ready = dict(poll.poll(1000 * timeout if timeout else None))
             if not ready:
-                raise socket.timeout
+                raise TimeoutError
             if sock.fileno() in ready:
                 return
             with self._lock, suppress(Ended):  # if Go has exited, the caller finds out by reading from `sock`

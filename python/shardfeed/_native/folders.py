@@ -50,7 +50,7 @@ def locate(dataset: UserDataset, row: Index) -> tuple[UserDataset, int] | None:
                 dataset, row = resolve_concat_index(dataset, index)
             else:
                 return None
-    except (AttributeError, IndexError, TypeError):  # Python then reads the row, and raises the usual error
+    except AttributeError, IndexError, TypeError:  # Python then reads the row, and raises the usual error
         return None
 
 

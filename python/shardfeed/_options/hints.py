@@ -8,7 +8,7 @@ from __future__ import annotations
 import os
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
-from typing import Any, Literal, Protocol, SupportsFloat, SupportsIndex, TypedDict, TypeVar, Union
+from typing import Any, Literal, Protocol, SupportsFloat, SupportsIndex, TypedDict, TypeVar
 
 import numpy
 from numpy.typing import DTypeLike
@@ -47,10 +47,10 @@ class Categorical(Protocol):
     def categories(self) -> Any: ...
 
 
-Path = Union[str, bytes, os.PathLike[str], os.PathLike[bytes]]
-Row = Union[dict[str, Any], Any]  # Any lets a subclass return something else
-Numbers = Union[Sequence[SupportsFloat], Iterator[SupportsFloat], Array]
-Selection = Union[Iterable[Union[SupportsIndex, numpy.bool_]], slice, Array]
+Path = str | bytes | os.PathLike[str] | os.PathLike[bytes]
+Row = dict[str, Any] | Any  # Any lets a subclass return something else
+Numbers = Sequence[SupportsFloat] | Iterator[SupportsFloat] | Array
+Selection = Iterable[SupportsIndex | numpy.bool_] | slice | Array
 Strategy = Literal["best_fit", "concat"]
 
 

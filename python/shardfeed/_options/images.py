@@ -138,7 +138,7 @@ def _dtype_name(dtype: object) -> str:
 def _finite_floats(name: str, given: ArrayLike) -> list[float]:
     try:
         values = numpy.asarray(given, float).ravel()
-    except (TypeError, ValueError):
+    except TypeError, ValueError:
         raise TypeError(f"{name} must contain only numbers, but got {given!r}.") from None
     if not numpy.isfinite(values).all():
         raise ValueError(f"{name} must contain only finite numbers, but got {given!r}.")

@@ -3,10 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import TYPE_CHECKING, Any
-
-if TYPE_CHECKING:
-    from typing_extensions import TypeGuard
+from typing import Any, TypeGuard
 
 
 def is_sequence(value: object) -> TypeGuard[Sequence[Any]]:

@@ -15,7 +15,7 @@ import sys
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, contextmanager, nullcontext
 from hashlib import blake2b
-from typing import Any, Optional
+from typing import Any
 
 import numpy.random
 
@@ -35,7 +35,7 @@ _REWIND_WARNING = (
     "give the %s its own generator."
 )
 
-_SavedSeeds = tuple[Optional[tuple[Any, ...]], Optional[int]]  # the result of save_states, and sample_seed
+_SavedSeeds = tuple[tuple[Any, ...] | None, int | None]  # the result of save_states, and sample_seed
 
 _NOT_WATCHING = nullcontext()
 _EMPTY_HASH = blake2b(digest_size=24)  # copying it is faster than creating a hash

@@ -19,14 +19,13 @@ import sys
 import threading
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import AbstractContextManager, contextmanager, nullcontext
-from typing import TYPE_CHECKING, Any, Generic, TypeVar
+from typing import TYPE_CHECKING, Any
 
 from .._base.forks import after_fork
 
 if TYPE_CHECKING:
     import torch
 
-_T = TypeVar("_T")
 
 READ_AHEAD_THREAD = "shardfeed read_ahead"  # the name of the threads that call a method marked with read_ahead
 
@@ -149,24 +148,24 @@ class _ThreadLocalValue(threading.local):
     value: Any = None
 
 
-class BySample(Generic[_T]):
+class BySample[T]:
     """A thread-local value that belongs to the sample being loaded.
 
     A thread without a value, such as one that a Dataset has started, sees the value of the generators' owner.
     """
 
     def __init__(self) -> None:
-        self._of_owner: _T | None = None
+        self._of_owner: T | None = None
         self._of_thread = _ThreadLocalValue()
 
-    def get(self) -> _T | None:
+    def get(self) -> T | None:
         """Return the value, or None if no sample is being read."""
-        value: _T | None = self._of_thread.value
+        value: T | None = self._of_thread.value
         return self._of_owner if value is None else value
 
-    def replace(self, value: _T | None) -> _T | None:
+    def replace(self, value: T | None) -> T | None:
         """Set this thread's value, and return the previous one."""
-        before: _T | None = self._of_thread.value
+        before: T | None = self._of_thread.value
         self._of_thread.value = value
         if this_thread.owns:
             self._of_owner = value

@@ -22,14 +22,13 @@ import json
 import sys
 from contextlib import suppress
 from datetime import timedelta
-from typing import Any, TypeVar
+from typing import Any
 
-_T = TypeVar("_T")
 
 _MAX_NAMED = 8  # the maximum number of missing ranks to list in an error
 
 
-def gather(value: _T, group: Any = None, timeout: float = 0) -> dict[int, _T]:
+def gather[T](value: T, group: Any = None, timeout: float = 0) -> dict[int, T]:
     """Return the values of all ranks in the group, keyed by global rank.
 
     The default group contains all ranks, or only this process if torch.distributed is not initialized. Raise
@@ -117,12 +116,12 @@ def _group_timeout(group: Any, store: Any) -> float:
     """Return the group's timeout in seconds, or the store's timeout if the backend does not expose one."""
     try:
         timeout = group._get_backend(group._device_types[0]).options._timeout
-    except (AttributeError, IndexError, RuntimeError):
+    except AttributeError, IndexError, RuntimeError:
         timeout = store.timeout
     return float(timeout.total_seconds())
 
 
-def _all_gather(value: _T, group: Any) -> list[_T]:
+def _all_gather[T](value: T, group: Any) -> list[T]:
     torch = sys.modules["torch"]
     values = [value] * torch.distributed.get_world_size(group)
     with torch.inference_mode(False):  # gloo's threads can't write to inference tensors

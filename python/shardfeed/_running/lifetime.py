@@ -137,13 +137,13 @@ class Lifetime:
         )
 
 
-class ClosableIterator(Generator[Any, None, None]):
+class ClosableIterator(Generator[Any]):
     """An iterator over batches, which raises an error on every next() once its loader is closed.
 
     A plain generator would raise only once, and then appear to be exhausted.
     """
 
-    def __init__(self, batches: Generator[Any, None, None], lifetime: Lifetime) -> None:
+    def __init__(self, batches: Generator[Any], lifetime: Lifetime) -> None:
         self._batches = batches
         self._lifetime = lifetime
         lifetime.register(batches, lambda each: each.close())

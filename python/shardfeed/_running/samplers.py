@@ -22,7 +22,7 @@ from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
 from itertools import repeat
 from numbers import Integral
-from typing import Any, TypeVar
+from typing import Any
 
 import numpy
 
@@ -37,8 +37,6 @@ _MAX_INDICES = 1 << 23
 # A sampler with one of these attributes is assumed to shard the data across ranks.
 _RANK_ATTRIBUTES = "rank", "_rank", "global_rank", "process_index"
 _SIZE_ATTRIBUTES = "num_replicas", "world_size"
-
-_Item = TypeVar("_Item")
 
 
 def nested_samplers(
@@ -85,7 +83,7 @@ def getattr_or_none(value: object, name: str) -> object:
     return None
 
 
-def remaining_items(iterator: Iterator[_Item]) -> Iterator[_Item]:
+def remaining_items[Item](iterator: Iterator[Item]) -> Iterator[Item]:
     """Iterate over the rest of `iterator` without calling its __iter__, which may be missing or may restart it."""
     return map(next, repeat(iterator))  # calls next(iterator) until that raises StopIteration
 

@@ -21,9 +21,9 @@ _Self = TypeVar("_Self")
 
 
 @overload
-def shared(items: Mapping[_Key, _Item]) -> Mapping[_Key, _Item]: ...  # type: ignore[overload-overlap]
+def shared[Key, Item](items: Mapping[Key, Item]) -> Mapping[Key, Item]: ...  # type: ignore[overload-overlap]
 @overload
-def shared(items: Iterable[_Item]) -> Sequence[_Item]: ...
+def shared[Item](items: Iterable[Item]) -> Sequence[Item]: ...
 def shared(items: Any) -> Any:
     """Return a read-only copy of a list or dict. Each read returns a new copy of the item.
 

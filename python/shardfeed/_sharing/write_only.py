@@ -42,7 +42,7 @@ def is_write_only(code: CodeType, offset: int) -> bool:
     position = next(itertools.islice(code.co_positions(), offset // 2, None), None)  # an instruction has 2 bytes
     try:
         source = _Source(ast.parse("".join(linecache.getlines(code.co_filename))))
-    except (SyntaxError, ValueError):
+    except SyntaxError, ValueError:
         return False
     read = source.find_read(position)
     return read is not None and source.find_write(read) is not None

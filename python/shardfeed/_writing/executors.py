@@ -38,7 +38,7 @@ class TaskRunner:
         self._pickle_module = detect_pickle_module(executor)
         self._warned: set[str] = set()
 
-    def outcomes(self, tasks: Iterable[WriteTask], on_poll: Callable[[], None]) -> Generator[Outcome, None, None]:
+    def outcomes(self, tasks: Iterable[WriteTask], on_poll: Callable[[], None]) -> Generator[Outcome]:
         """Submit `tasks` and yield their outcomes as they finish, calling `on_poll` between polls.
 
         The first exception from a task is re-raised, and a failure of the executor itself raises TaskLost. The

@@ -77,7 +77,7 @@ class UncountedFiles(WriteSource):
     def file_fingerprints(self) -> dict[str, str]:
         return {} if self._partitioner is None else {"files": self._partitioner.stamp}
 
-    def steps(self, span: range, stepper: Stepper, block_size: Callable[[], int]) -> Generator[Step, None, None]:
+    def steps(self, span: range, stepper: Stepper, block_size: Callable[[], int]) -> Generator[Step]:
         for number, held in enumerate(self.iterable.read(span, stepper.calls(), block_size)):
             yield Step(0, number, held, 0, False, held.rows)
 

@@ -123,7 +123,7 @@ class FileScanner:
         self._next_row: int | None = None  # index of the next row; None before the first read
         self._earlier_bad_rows = 0  # how many bad rows were skipped in earlier groups
 
-    def read(self, span: range, calls: Calls, block_size: Callable[[], int]) -> Generator[HeldRows, None, None]:
+    def read(self, span: range, calls: Calls, block_size: Callable[[], int]) -> Generator[HeldRows]:
         """Yield handles to the rows in `span`, in blocks of up to block_size() rows from a single file."""
         if self._next_row is None or span.start < self._next_row:
             self._groups = iter(self._share.groups)

@@ -47,7 +47,7 @@ class SequentialRows:
         self._rows = chain(head, self._rows)
         return head
 
-    def read(self, span: range) -> Generator[tuple[range, list[Any]], None, None]:
+    def read(self, span: range) -> Generator[tuple[range, list[Any]]]:
         """Yield the rows in `span` one block at a time, as (row indices, rows) pairs."""
         first = span.start
         if first < self._next_row and self.can_rewind:

@@ -38,7 +38,7 @@ from .target import NO_EARLIER_JOB, EarlierJob
 from .transforms import ResultEncoder, unwrap_transform
 from .values import RowError
 
-_EncodedBlocks = Generator[tuple[Sequence[int], Any], None, None]
+_EncodedBlocks = Generator[tuple[Sequence[int], Any]]
 _SizedSpan = tuple[range, Callable[[], int]]  # source rows, and a function that returns the next block's size limit
 
 _HAS_LOADER = is_unix()
@@ -260,7 +260,7 @@ class Rows:
     def _stepper(self) -> Stepper:
         return self._loader._stepper()
 
-    def blocks(self, span: range, replayed: Sequence[Segment] = ()) -> Generator[Block, None, None]:
+    def blocks(self, span: range, replayed: Sequence[Segment] = ()) -> Generator[Block]:
         """Yield encoded blocks for the source rows in `span`, which may extend past the end of the data.
 
         The blocks of the segments in `replayed` come first, and are computed by the same workers.
@@ -278,11 +278,11 @@ class Rows:
         if self.arrow is not None and self._source.copy_source is not None:
             self._columns.update(self._source.copy_source.names)
 
-    def recompute_blocks(self, spans: Sequence[range], in_one_process: bool = False) -> Generator[Block, None, None]:
+    def recompute_blocks(self, spans: Sequence[range], in_one_process: bool = False) -> Generator[Block]:
         """Recompute previously written blocks for verification. `spans` contains each block's source rows."""
         return self._generate_blocks([_with_limit(span, MAX_BLOCK_ROWS) for span in spans], in_one_process)
 
-    def recompute_segments(self, segments: Sequence[Segment], in_one_process: bool) -> Generator[Block, None, None]:
+    def recompute_segments(self, segments: Sequence[Segment], in_one_process: bool) -> Generator[Block]:
         """Recompute all blocks of previously written segments for verification."""
         return self._generate_blocks([_with_limit(each.span, each.size_limit) for each in segments], in_one_process)
 
@@ -291,7 +291,7 @@ class Rows:
             self.diagnostics.image_warnings.add(message)
             warn(message)
 
-    def _generate_blocks(self, spans: Sequence[_SizedSpan], in_one_process: bool) -> Generator[Block, None, None]:
+    def _generate_blocks(self, spans: Sequence[_SizedSpan], in_one_process: bool) -> Generator[Block]:
         """Yield encoded blocks for the source rows in `spans`. Raise ValueError if a row can't be stored.
 
         Only file sources use the size limits.
@@ -365,7 +365,7 @@ class Rows:
                     ) from error.__cause__
                 raise
 
-    def _steps(self, spans: Sequence[_SizedSpan], limits: deque[int]) -> Generator[Step, None, None]:
+    def _steps(self, spans: Sequence[_SizedSpan], limits: deque[int]) -> Generator[Step]:
         """Yield the Loader's steps for `spans`, and append to `limits` the size limit with which each was read."""
         limit = 0  # stays 0 if the source has a fixed block size
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
-from typing import NamedTuple, Protocol, TypeVar
+from typing import NamedTuple, Protocol
 
 from .._data.files import Files
 from .._feed.calls import ColumnInfo, TableInfo
@@ -24,8 +24,6 @@ class _FileReader(Protocol):
 
     def close(self) -> None: ...
 
-
-_Feed = TypeVar("_Feed", bound=_FileReader)
 
 _DECLARABLE = ("int64", "uint64", "float64")
 
@@ -101,9 +99,9 @@ def open_files(files: Files, request: Request) -> Table:
     return Table({**files.request(), **request}, files.folder, files.warned, files.timeout)
 
 
-def open_with_schema(
-    files: Files, request: Request, schema: Columns, open_files: Callable[[Files, Request], _Feed]
-) -> tuple[Files, _Feed]:
+def open_with_schema[Feed: _FileReader](
+    files: Files, request: Request, schema: Columns, open_files: Callable[[Files, Request], Feed]
+) -> tuple[Files, Feed]:
     """Open `files`, and raise ValueError if the columns in their first rows don't match `schema`.
 
     The first rows can be misleading: a float column may start with integers. So on a mismatch with a schema that

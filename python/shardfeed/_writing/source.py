@@ -123,7 +123,7 @@ class WriteSource:
         """Return an iterator over blocks of the rows in `spans`, or None if reading them requires a Loader."""
         return None
 
-    def steps(self, span: range, stepper: Stepper, block_size: Callable[[], int]) -> Generator[Step, None, None]:
+    def steps(self, span: range, stepper: Stepper, block_size: Callable[[], int]) -> Generator[Step]:
         """Split `span` into Loader steps of up to block_size() rows for file sources, or 64 rows otherwise."""
         return stepper.steps(span, block_size if self.is_file_based else lambda: BLOCK_ROWS)
 

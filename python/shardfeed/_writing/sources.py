@@ -12,7 +12,7 @@ import sys
 from collections.abc import Callable, Generator, Iterable, Iterator, Mapping, Sequence, Sized
 from functools import partial
 from itertools import islice
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, TypeGuard
 
 from .._base.stand_ins import is_instance, plain_type
 from .._batches.step import Step
@@ -34,7 +34,6 @@ from .values import is_arrow
 
 if TYPE_CHECKING:
     import datasets
-    from typing_extensions import TypeGuard
 
 _TABLE_FILE = re.compile(
     r"[^\n?]*\.(csv|tsv|json|jsonl|ndjson|parquet|arrow|feather|tar|tfrecords?)(\.(gz|zst|bz2))?(\?.*)?", re.IGNORECASE
@@ -299,7 +298,7 @@ class IterableSource(WriteSource):
     def read(self, spans: Sequence[range]) -> Blocks:
         return (block for span in spans for block in self.iterable.read(span))
 
-    def steps(self, span: range, stepper: Stepper, block_size: Callable[[], int]) -> Generator[Step, None, None]:
+    def steps(self, span: range, stepper: Stepper, block_size: Callable[[], int]) -> Generator[Step]:
         for number, (positions, rows) in enumerate(self.iterable.read(span)):
             yield Step(0, number, list(map(_RowAsIndex, positions, rows)), 0, False, positions)
 

@@ -11,7 +11,7 @@ import json
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from contextvars import ContextVar
-from datetime import date, datetime, time, timedelta, timezone
+from datetime import UTC, date, datetime, time, timedelta
 from decimal import Decimal
 from itertools import chain
 from typing import Any
@@ -26,7 +26,7 @@ from .values import to_numpy
 JSON_SCALAR_TYPES = frozenset({str, int, float, bool, type(None)})
 
 _PREFIX = "$$"
-_EPOCH = datetime(1970, 1, 1, tzinfo=timezone.utc)
+_EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 _MICROSECOND = timedelta(microseconds=1)
 _DAY = 86_400 * 10**9  # nanoseconds
 _encode = json.JSONEncoder(ensure_ascii=False, check_circular=False, separators=(",", ":")).encode
@@ -120,9 +120,7 @@ def count_of(value: date | time | timedelta) -> int:
     A datetime is measured from the epoch (as UTC if it is naive), and a time from midnight.
     """
     if isinstance(value, datetime):
-        return (
-            (value if value.utcoffset() is not None else value.replace(tzinfo=timezone.utc)) - _EPOCH
-        ) // _MICROSECOND
+        return ((value if value.utcoffset() is not None else value.replace(tzinfo=UTC)) - _EPOCH) // _MICROSECOND
     if isinstance(value, date):
         return (value - _EPOCH.date()).days
     if isinstance(value, timedelta):
@@ -156,7 +154,7 @@ def _encode_temporal(value: date | time | timedelta) -> dict[str, object]:
 
 def _zone_name(moment: datetime) -> str:
     """Return a datetime's time zone name, falling back to its UTC offset. Return "" if it is naive."""
-    if moment.tzinfo is timezone.utc:
+    if moment.tzinfo is UTC:
         return "UTC"
     return getattr(moment.tzinfo, "key", None) or getattr(moment.tzinfo, "zone", None) or moment.strftime("%z")
 

@@ -79,7 +79,7 @@ def check_swapped_arguments(data: object) -> None:
             f"{str(error).rstrip('.')}. The source was not found but the output path already exists, so the arguments "
             "may be swapped. The correct order is write(output, source)."
         ) from None
-    except (OSError, ValueError):
+    except OSError, ValueError:
         pass  # the source exists, so let the caller report the original error
 
 

@@ -105,9 +105,7 @@ class ResultEncoder:
         are_booleans = is_boolean(example) or bool in map(type, results)  # `condition and row` gives False or a row
         return _WorkerResult(self._encode_results(results, bool(are_values), send_block), are_values, [], are_booleans)
 
-    def finalize(
-        self, steps: Iterable[tuple[Sequence[int], _WorkerResult]]
-    ) -> Generator[tuple[Sequence[int], Any], None, None]:
+    def finalize(self, steps: Iterable[tuple[Sequence[int], _WorkerResult]]) -> Generator[tuple[Sequence[int], Any]]:
         """Yield (row indices, Block or RowError) for each worker result, in order, in the main process.
 
         Results that contain only empty lists are buffered until another result reveals whether [] means "no rows"
@@ -126,9 +124,7 @@ class ResultEncoder:
                 pending = []
         yield from self._encode_pending(pending)
 
-    def _encode_pending(
-        self, steps: list[tuple[Sequence[int], _WorkerResult]]
-    ) -> Generator[tuple[Sequence[int], Any], None, None]:
+    def _encode_pending(self, steps: list[tuple[Sequence[int], _WorkerResult]]) -> Generator[tuple[Sequence[int], Any]]:
         """Yield (row indices, block) for each buffered step, encoding the results that workers left unencoded.
 
         If it is still unknown what an empty list means, it is treated as a row value if `names` was passed to

@@ -104,7 +104,7 @@ def stack(values: Sequence[Any]) -> Array | None:
         return None
     try:
         return numbers(numpy.stack(values) if isinstance(first, numpy.ndarray) else torch.stack(list(values)))
-    except (TypeError, RuntimeError):
+    except TypeError, RuntimeError:
         return None
 
 

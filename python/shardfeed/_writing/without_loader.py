@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 import sys
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from typing import Any, Union
+from typing import Any
 
 from .._random.seeds import like_a_worker, seeder
 from .._workers.outputs.copying import copy_row
@@ -14,7 +14,7 @@ from .block import Block
 from .program import BLOCK_ROWS
 from .values import RowError
 
-Encoder = Callable[[list[Any]], Union[Block, RowError]]
+Encoder = Callable[[list[Any]], Block | RowError]
 
 
 def blocks(

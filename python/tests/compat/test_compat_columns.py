@@ -13,7 +13,7 @@ import sys
 import tempfile
 import warnings
 from collections.abc import Callable
-from datetime import date, datetime, time, timedelta, timezone
+from datetime import UTC, date, datetime, time, timedelta, timezone
 from decimal import Decimal
 from typing import Any
 from zoneinfo import ZoneInfo
@@ -49,7 +49,7 @@ def typed_rows() -> list[dict[str, Any]]:
         "clock": time(23, 59, 1, 250),
         "wait": timedelta(days=-2, microseconds=3),
         "naive": NOON,
-        "utc": NOON.replace(tzinfo=timezone.utc),
+        "utc": NOON.replace(tzinfo=UTC),
         "paris": NOON.replace(tzinfo=ZoneInfo("Europe/Paris")),
         "offset": NOON.replace(tzinfo=timezone(timedelta(hours=5, minutes=30))),
         "flag": True,

@@ -138,7 +138,7 @@ def read_accepted_columns(folder, columns, kind, may_refuse):
     """Like read_rows, but omit the columns that are refused."""
     try:
         return read_rows(folder, columns, kind)
-    except (OSError, ValueError):
+    except OSError, ValueError:
         if not may_refuse:
             raise
     values = {}

@@ -94,7 +94,7 @@ def make_corrupt_jpeg(seed, files):
 def is_accepted(content):
     try:
         image = Image.open(io.BytesIO(content))
-    except (OSError, Image.DecompressionBombError):
+    except OSError, Image.DecompressionBombError:
         return False
     return (
         image.mode in ("L", "RGB")

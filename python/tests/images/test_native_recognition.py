@@ -228,7 +228,7 @@ def test_custom_transform_gets_same_input_after_native_ops(root):
             torch.manual_seed(seed)
             try:
                 want = v1.Compose(steps.transforms[: len(steps.ops)])(folder.default_loader(path))
-            except (RuntimeError, ValueError):  # the image is too small
+            except RuntimeError, ValueError:  # the image is too small
                 continue
             got = steps.value(len(steps.ops), to_native_array(want), path)
             assert describe_image(got) == describe_image(want), (seed, path.name, recipe)

@@ -101,7 +101,7 @@ def test_system_errors_do_not_count_as_bad_rows():
     errors = [OSError(number, "") for number in (errno.ENOMEM, errno.ENOSPC, errno.EMFILE, errno.EIO, errno.ESTALE)]
     errors += [
         ConnectionResetError(),
-        socket.timeout(),
+        TimeoutError(),
         subprocess.TimeoutExpired("ffmpeg", 1),
         make_http_error(503),
         asyncio.CancelledError(),

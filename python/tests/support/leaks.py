@@ -14,7 +14,7 @@ def open_resources():
     for task in Path("/proc/self/task").iterdir():
         try:
             found |= {f"child {pid}" for pid in (task / "children").read_text().split()}
-        except (FileNotFoundError, ProcessLookupError):  # the thread has ended
+        except FileNotFoundError, ProcessLookupError:  # the thread has ended
             pass
     found |= {os.readlink(link) for link in Path("/proc/self/fd").iterdir() if link.exists()}
     return found | {line for line in Path("/proc/self/maps").read_text().splitlines() if line.endswith("(deleted)")}

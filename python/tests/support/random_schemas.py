@@ -1,9 +1,10 @@
 """Generate random nested Arrow types, and random values for them."""
 
 import io
+from collections.abc import Callable
 from datetime import date, timedelta
 from decimal import Decimal
-from typing import Any, Callable, NamedTuple
+from typing import Any, NamedTuple
 
 import numpy as np
 import pyarrow as pa
@@ -102,7 +103,7 @@ def feature_of(kind):
 
     try:
         return kind.feature or datasets.Features.from_arrow_schema(pa.schema({"x": kind.type})).to_dict()["x"]
-    except (ValueError, NotImplementedError):
+    except ValueError, NotImplementedError:
         return None
 
 

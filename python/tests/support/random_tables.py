@@ -5,10 +5,11 @@ import io
 import json
 import tarfile
 import wave
+from collections.abc import Callable
 from dataclasses import dataclass
-from datetime import date, datetime, time, timedelta, timezone
+from datetime import UTC, date, datetime, time, timedelta
 from decimal import Decimal
-from typing import Any, Callable
+from typing import Any
 
 import numpy as np
 import pyarrow as pa
@@ -112,7 +113,7 @@ KINDS = {
     "text": Kind(random_text, pa.string(), formats=TEXTUAL, member="txt"),
     "bytes": Kind(lambda r: r.randbytes(r.randrange(9)), pa.binary()),
     "timestamp": Kind(random_datetime, pa.timestamp("us")),
-    "utc": Kind(lambda r: random_datetime(r).replace(microsecond=0, tzinfo=timezone.utc), pa.timestamp("ms", "UTC")),
+    "utc": Kind(lambda r: random_datetime(r).replace(microsecond=0, tzinfo=UTC), pa.timestamp("ms", "UTC")),
     "date": Kind(lambda r: date(1950, 1, 1) + timedelta(r.randrange(40000)), pa.date32()),
     "time": Kind(
         lambda r: time(r.randrange(24), r.randrange(60), r.randrange(60), r.randrange(10**6)), pa.time64("us")

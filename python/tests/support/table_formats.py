@@ -6,9 +6,9 @@ import io
 import json
 import struct
 import tarfile
+from collections.abc import Callable
 from dataclasses import dataclass, field
 from functools import partial
-from typing import Callable
 
 import numpy
 import pyarrow

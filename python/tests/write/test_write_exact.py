@@ -5,7 +5,7 @@ They must stay consistent with `fill`, with the options of `convert`, and with t
 
 import json
 import subprocess
-from datetime import datetime, timezone
+from datetime import UTC, datetime
 from decimal import Decimal
 from pathlib import Path
 
@@ -17,7 +17,7 @@ import pytest
 import shardfeed
 from shardfeed import Dataset, _command
 
-NOON = datetime(2020, 1, 1, 12, tzinfo=timezone.utc)
+NOON = datetime(2020, 1, 1, 12, tzinfo=UTC)
 ROWS = [
     {
         "time": NOON,

@@ -3,7 +3,7 @@
 import itertools
 import json
 import subprocess
-from datetime import date, datetime, time, timedelta, timezone
+from datetime import UTC, date, datetime, time, timedelta, timezone
 from decimal import Decimal
 from zoneinfo import ZoneInfo
 
@@ -52,7 +52,7 @@ VALUES = {
     "audio": lambda i: None if i % 9 == 0 else {"bytes": SOUND + bytes([i]), "path": f"{i}.wav"},
     "naive": lambda i: None if i < 80 else datetime(1960, 1, 1, 0, 0, 0, i),
     "zoned": lambda i: datetime(
-        2024, 7, 1, tzinfo=[timezone.utc, ZoneInfo("Europe/Paris"), timezone(timedelta(hours=-3, minutes=-30))][i % 3]
+        2024, 7, 1, tzinfo=[UTC, ZoneInfo("Europe/Paris"), timezone(timedelta(hours=-3, minutes=-30))][i % 3]
     ),
     "day": lambda i: date(2020, 1, 1) + timedelta(i),
     "clock": lambda i: time(1, 2, 3, i),

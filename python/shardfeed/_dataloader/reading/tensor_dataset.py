@@ -43,7 +43,7 @@ def gather(dataset: UserDataset, indices: Index, context: WorkerContext) -> list
         return None
     try:
         return [_select(tensor, rows, context) for tensor in dataset.tensors]
-    except (IndexError, RuntimeError, TypeError):  # a bad index, or a tensor that _select does not support
+    except IndexError, RuntimeError, TypeError:  # a bad index, or a tensor that _select does not support
         return None
 
 

@@ -122,7 +122,7 @@ def as_int64(items: Sequence[object]) -> bytes | None:
     """Pack `items` as int64 bytes, or return None if any item is not an integer in that range."""
     try:
         return struct.pack(f"{len(items)}q", *items)  # faster than numpy or array
-    except (struct.error, TypeError):
+    except struct.error, TypeError:
         return None
 
 
@@ -152,7 +152,7 @@ def _gpu_tensor_checksum(tensor: torch.Tensor) -> int:
 def _tensor_checksum(tensor: torch.Tensor, on_gpu: _OnGpu) -> int:
     try:
         return _array_checksum(tensor.numpy())
-    except (TypeError, RuntimeError):  # for example bfloat16, which numpy does not support
+    except TypeError, RuntimeError:  # for example bfloat16, which numpy does not support
         if is_dense(tensor):
             return _array_checksum(tensor.to(torch.float32).numpy(force=True))
         if tensor.device.type in _GPU_TYPES:

@@ -3,24 +3,21 @@
 from __future__ import annotations
 
 import weakref
-from typing import Generic, TypeVar
-
-_Value = TypeVar("_Value")
 
 
-class ByIdentity(Generic[_Value]):
+class ByIdentity[Value]:
     """A WeakKeyDictionary whose keys need not be hashable."""
 
     def __init__(self) -> None:
-        self._values: dict[int, _Value] = {}
+        self._values: dict[int, Value] = {}
         # Keys that do not support weak references are kept alive, so that their ids are not reused.
         self._kept: list[object] = []
 
-    def get(self, key: object) -> _Value | None:
+    def get(self, key: object) -> Value | None:
         """Return the value stored for `key`, or None."""
         return self._values.get(id(key))
 
-    def set(self, key: object, value: _Value) -> None:
+    def set(self, key: object, value: Value) -> None:
         """Store `value` for `key` until the key is garbage collected."""
         if id(key) not in self._values:
             try:

@@ -7,15 +7,15 @@ out of date at the start of an epoch, the prefetched batches are discarded and r
 from __future__ import annotations
 
 from collections.abc import Callable, Generator, Mapping
-from typing import Any, Optional
+from typing import Any
 
 from ..._base.warning import ResumeWarning, warn
 from ..._random.threads import owns_generators
 from ..._transforms.state_checks.epochs import MissedChange, StaleCopyDetector
 from .epochs import EpochSamplers
 
-_Batches = Generator[Any, None, None]
-_Read = Callable[[int, Optional[int]], _Batches]  # yields a number of batches (None for all) from a start
+_Batches = Generator[Any]
+_Read = Callable[[int, int | None], _Batches]  # yields a number of batches (None for all) from a start
 
 _ADVICE = "Call batches() once for each epoch, after you make your changes."
 _CHECKED_BATCHES = 2  # at the start of each epoch; a prefetcher takes the first before the program makes its changes

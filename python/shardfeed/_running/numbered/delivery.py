@@ -24,9 +24,7 @@ _CLOSED_EARLY = (
 class NumberedBatchIterator(ClosableIterator):
     """The iterator that batches() returns. count is the number of its batches, or None if they are endless."""
 
-    def __init__(
-        self, batches: Generator[Any, None, None], lifetime: Lifetime, count: int | None, lengths: LengthCheck
-    ) -> None:
+    def __init__(self, batches: Generator[Any], lifetime: Lifetime, count: int | None, lengths: LengthCheck) -> None:
         self._lengths = lengths
         self._batches_left = math.inf if count is None else count
         self._was_closed_early = False
@@ -51,9 +49,7 @@ def parse_batch_range(start: int, stop: int | None) -> tuple[int, int | None]:
     return start, None if stop is None else max(0, integer("stop", stop, 0) - start)
 
 
-def deliver(
-    batches: Generator[Any, None, None], times: Times, before_fetch: Callable[[], None]
-) -> Generator[Any, None, None]:
+def deliver(batches: Generator[Any], times: Times, before_fetch: Callable[[], None]) -> Generator[Any]:
     """Yield `batches`, recording the wait for each in `times`. Call `before_fetch` before fetching each batch."""
     asked_at = times.begin_iteration()
     is_first = True

@@ -130,7 +130,7 @@ def _require_nonempty(length: int, epoch: int) -> int:
     return length
 
 
-def _enumerate_batches(batches: Iterator[_Batch], epoch: int, length: int) -> Iterator[tuple[int, int, _Batch]]:
+def _enumerate_batches[Batch](batches: Iterator[Batch], epoch: int, length: int) -> Iterator[tuple[int, int, Batch]]:
     """Yield each batch with its epoch and number. Raise ValueError unless there are exactly `length` batches."""
     count = 0
     for count, batch in enumerate(batches, 1):

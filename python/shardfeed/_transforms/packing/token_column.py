@@ -130,11 +130,11 @@ def _encode_integers(values: list[Sample]) -> tuple[numpy.dtype[Any], bytes] | N
     """
     try:
         return _UINT32, array("I", values).tobytes()
-    except (OverflowError, TypeError):
+    except OverflowError, TypeError:
         pass
     try:
         return _INT64, struct.pack(f"{len(values)}q", *values)
-    except (struct.error, TypeError):
+    except struct.error, TypeError:
         return None
 
 

@@ -11,7 +11,7 @@ StateDetector checks whether it is stateful.
 from __future__ import annotations
 
 from collections.abc import Iterator
-from typing import NamedTuple, Union
+from typing import NamedTuple
 
 from ..._base.hints import Sample
 from ..._data.blame import as_exception, is_bad_row
@@ -38,7 +38,7 @@ ALL_ROWS = -1  # stands for k in an error that no single row has caused
 seed_generators = seeder("stream")  # seeds the global random number generators from a row's seed
 
 # Collects a job's output. Both types copy each row's data immediately, because the transform may reuse the row.
-Output = Union[TokenCollector, PickledRows]
+Output = TokenCollector | PickledRows
 
 
 class BadRow(NamedTuple):

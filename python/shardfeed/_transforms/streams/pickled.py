@@ -106,7 +106,7 @@ def _hash_list(items: Sequence[Sample], depth: int) -> int:
     if items and isinstance(items[0], _INTEGERS):
         try:
             return crc32(struct.pack(f"<{len(items)}q", *items), _hash_shape([len(items)]))
-        except (struct.error, TypeError):  # not all items are 64-bit integers
+        except struct.error, TypeError:  # not all items are 64-bit integers
             pass
     if not depth or set(map(type, items)) == {float}:  # nested too deeply, or all floats
         return _hash_shape([len(items)])

@@ -137,5 +137,5 @@ def _list_key(values: list[Sample]) -> object:
 def _are_equal(value: list[Sample], stored: StoredList) -> bool:
     try:
         return value == stored
-    except (ValueError, RuntimeError):  # the transform has put an array or a tensor into the list
+    except ValueError, RuntimeError:  # the transform has put an array or a tensor into the list
         return False

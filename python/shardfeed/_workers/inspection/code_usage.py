@@ -76,7 +76,7 @@ def _names_in(code: CodeType) -> Iterator[str]:
 def _modified_names(code: CodeType) -> frozenset[str]:
     try:
         tree = ast.parse(textwrap.dedent(inspect.getsource(code)))
-    except (OSError, SyntaxError, TypeError):  # without the source, any attribute that it names may be modified
+    except OSError, SyntaxError, TypeError:  # without the source, any attribute that it names may be modified
         return frozenset(code.co_names)
     nodes = list(ast.walk(tree))
     if code.co_name == "<lambda>":  # its source includes the statement around it

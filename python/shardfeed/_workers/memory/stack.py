@@ -35,7 +35,7 @@ class _PartialStack:
             return value
         try:
             array = value if self._kind is numpy.ndarray else value.numpy()
-        except (TypeError, RuntimeError):  # NumPy cannot view this tensor, for example because it requires grad
+        except TypeError, RuntimeError:  # NumPy cannot view this tensor, for example because it requires grad
             return value
         if (array.dtype, array.shape) != self._row_dtype_and_shape:
             return value

@@ -106,7 +106,7 @@ def _is_open_for_reading(value: Any) -> bool:
         return False
     try:
         return value.readable() and stat.S_ISREG(os.fstat(value.fileno()).st_mode)
-    except (ValueError, OSError):  # the file or its descriptor is closed
+    except ValueError, OSError:  # the file or its descriptor is closed
         return False
 
 

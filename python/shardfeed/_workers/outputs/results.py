@@ -139,7 +139,7 @@ def map_to_inputs(rows: list[Sample], input_numbers: list[int], *, strict: bool)
             else default
             for row in rows
         ]
-    except (TypeError, ValueError):
+    except TypeError, ValueError:
         if strict:
             raise
         return [default] * len(rows)

@@ -63,7 +63,7 @@ def _is_unguarded(file: str) -> bool:
         return False
     try:
         tree = ast.parse("".join(linecache.getlines(file)))
-    except (SyntaxError, ValueError):  # the file was edited after the program started
+    except SyntaxError, ValueError:  # the file was edited after the program started
         return False
     guards = [node for node in ast.walk(tree) if isinstance(node, ast.If) and "__name__" in ast.dump(node.test)]
     is_guarded = any(guard.lineno <= line <= (guard.end_lineno or 0) for guard in guards for line in running_lines)

@@ -7,7 +7,7 @@ import operator
 import sys
 from collections.abc import Callable
 from contextlib import ExitStack, nullcontext
-from typing import Any, NamedTuple, Protocol, Union
+from typing import Any, NamedTuple, Protocol
 
 import numpy
 
@@ -20,7 +20,7 @@ from ..memory.shared_memory import LocalAllocator
 from ..memory.stack import Stacker
 
 # A Status is an array of 64-bit integers that a worker shares with the training process.
-Status = Union[memoryview, list[int]]
+Status = memoryview | list[int]
 
 # The indices into a Status. Outside a Pool, a Status is a plain list.
 CURRENT_ROW = 0  # the row that is being loaded, or NO_ROW

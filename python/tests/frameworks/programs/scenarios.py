@@ -23,7 +23,7 @@ def scenario(check):
     def run(*args):
         try:
             check(*args)
-        except (Exception, pytest.fail.Exception):
+        except Exception, pytest.fail.Exception:
             with open(RESULTS / f"{check.__name__}.failed", "a", encoding="utf-8") as report:
                 report.write(f"Rank {os.environ.get('RANK', 0)}: {traceback.format_exc()}")
             if int(os.environ.get("WORLD_SIZE", 1)) > 1:

@@ -2,13 +2,12 @@
 
 from collections.abc import Iterable, Sequence
 from pathlib import Path
-from typing import Any
+from typing import Any, assert_type
 
 import numpy
 import torch
 from PIL import Image
 from torch.utils import data as torch_data
-from typing_extensions import assert_type
 
 import shardfeed
 from shardfeed import Batch, DataLoader, Dataset, Images, Loader, Stream, concat, mix
