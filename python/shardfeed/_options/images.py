@@ -85,6 +85,8 @@ class Images:
 
 # OmegaConf, which Hydra uses, converts dataclasses to config nodes and rejects the union types above. So replace the
 # run-time annotations with Any. Type checkers, the constructor's signature and dataclasses.fields keep the real types.
+# The constructor computes its annotations lazily from those of the class, so evaluate them first.
+Images.__init__.__annotations__ = dict(Images.__init__.__annotations__)
 Images.__annotations__ = dict.fromkeys(Images.__annotations__, Any)
 
 
