@@ -98,3 +98,9 @@ class Files:
     def request(self) -> Request:
         """Return the fields of Go's feed.Request that describe these files."""
         return {"Path": self.path, "Snapshot": self._snapshot, **config_of(self.options)}
+
+
+def common_prefix(names: list[str]) -> str:
+    """Return the longest string that all names start with. Python 3.15 deprecates os.path.commonprefix."""
+    first, last = min(names, default=""), max(names, default="")
+    return next((first[:index] for index, (a, b) in enumerate(zip(first, last)) if a != b), first)

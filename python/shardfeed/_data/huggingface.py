@@ -15,6 +15,7 @@ from pyarrow import types
 
 from .. import _command
 from .._base.warning import warn
+from .files import common_prefix
 
 
 def files_of(dataset: Any, columns: Sequence[str], matrices: bool) -> Tuple[str, Sequence[str]]:
@@ -101,7 +102,7 @@ def _own_files(dataset: Any) -> Tuple[Optional[str], bool]:
         files.append(os.path.abspath(row[0].path))
     if len(files) == 1:
         return files[0], complete
-    start, end = os.path.commonprefix(files), os.path.commonprefix([file[::-1] for file in files])[::-1]
+    start, end = common_prefix(files), common_prefix([file[::-1] for file in files])[::-1]
     pattern = f"{glob.escape(start)}*{glob.escape(end)}".replace("{", "?")  # the Go program expands braces
     return pattern if files and sorted(glob.glob(pattern)) == files else None, complete
 

@@ -6,7 +6,6 @@ several transforms, so requests to the reader process refer to each by an index.
 
 from __future__ import annotations
 
-import os
 import re
 from collections.abc import Callable, Mapping, Sequence
 from copy import copy
@@ -16,7 +15,7 @@ from typing import Any, NamedTuple
 from .._options.checks import integer, path_of
 from .._options.reading import config_of, apply_overrides
 from .._options.request import Request
-from .files import Files
+from .files import Files, common_prefix
 
 NO_TRANSFORM = -1  # The transform index of a Stream that has no transform.
 
@@ -118,7 +117,7 @@ def brace_pattern(paths: Sequence[object]) -> str:
             "The files in a list must all be local, or all be in the same bucket or on the same server. Create a "
             "Stream for each location, and combine them with shardfeed.mix."
         )
-    shared = re.split("[{?]", os.path.commonprefix(names))[0]
+    shared = re.split("[{?]", common_prefix(names))[0]
     directory = shared[: shared.rfind("/") + 1]
     endings = [name[len(directory) :] for name in names]
     if any(re.search("[,{}]", re.sub(r"\{.*\}", "", ending)) for ending in endings):
