@@ -25,7 +25,7 @@ from test_compat_runs import web
 
 from shardfeed import AllRanks, DataLoader, Loader
 
-torch = pytest.importorskip("torch", "2.6")
+torch = pytest.importorskip("torch")
 dcp = pytest.importorskip("torch.distributed.checkpoint")
 
 pytestmark = pytest.mark.filterwarnings("ignore")  # newer releases may add warnings

@@ -14,7 +14,7 @@ from test_guarantees import compare_rows
 
 @pytest.mark.filterwarnings("ignore::DeprecationWarning")
 def test_path_is_deferred_only_if_decoder_accepts_paths(tmp_path):
-    pytest.importorskip("torchvision", minversion="0.20")  # the first version whose decode_image accepts a path
+    pytest.importorskip("torchvision")
     path = tmp_path / "image.jpg"
     path.write_bytes(make_image_bytes())
 

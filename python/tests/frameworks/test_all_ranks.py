@@ -14,7 +14,7 @@ def test_states_are_gathered_from_all_ranks(launch, tmp_path):
 
 
 def test_device_mesh_with_distributed_checkpoint(launch, tmp_path):
-    pytest.importorskip("torch", "2.6")
+    pytest.importorskip("torch")
     launch(tmp_path, "on_meshes.py")
 
 

@@ -118,7 +118,7 @@ def test_documented_examples_resume_with_new_world_size(launch, tmp_path):
 
 
 def test_trainer_raises_if_steps_per_epoch_changed(launch, tmp_path):
-    pytest.importorskip("transformers", "4.52")
+    pytest.importorskip("transformers", "5")  # version 4 ignores a changed batch size when it resumes
     launch(tmp_path, "on_shifted_trainer.py", "torch", "accelerate", ranks=1)
 
 
