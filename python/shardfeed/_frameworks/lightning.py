@@ -7,10 +7,11 @@ from weakref import WeakKeyDictionary
 
 from .._base.warning import ResumeWarning, refuse_resume, warn
 from .lightning_cycles import first_epoch, register_fit_loop, warn_if_epoch_is_behind
-from .lightning_dataloader import count_pending_batches, is_managed
+from .lightning_dataloader import count_pending_batches, is_managed, package_name
 from .lightning_gathering import merge_states, needs_gathering, gather_from_ranks
 from .protocols import LoaderLike
 from .refusing import describe_cause
+from .versions import check_resume_is_supported
 from .wrapping import Function, around, is_loader
 
 # Maps each fit loop to the end-of-epoch states that were already loaded, so that they are not loaded twice.
@@ -147,6 +148,8 @@ def on_epoch_loop_reset(original: Function, loop: Any, *args: object, **kwargs: 
     loaders: list[object] = loop.trainer.fit_loop._combined_loader.flattened
     for loader in filter(is_loader, loaders):
         loader._position.save_check.disable()
+        if loop.restarting and loader._position.is_loaded():
+            check_resume_is_supported(package_name(loop))
         if loop.trainer.lightning_module.automatic_optimization:
             loader._compare_accumulation(loop.trainer.accumulate_grad_batches, "Lightning's accumulate_grad_batches")
     original(loop, *args, **kwargs)

@@ -26,6 +26,7 @@ from . import resumes
 from .lightning_gathering import gather_from_ranks
 from .protocols import DataLoaderLike
 from .refusing import describe_cause
+from .versions import check_resume_is_supported
 from .wrapping import (
     Function,
     around,
@@ -149,7 +150,7 @@ def _find_migrated_loaders(loaders: list[object], states: list[object]) -> dict[
     return {index: loader for index, loader in enumerate(stateful) if is_managed(loader)}
 
 
-def _package_name(loop: object) -> str:
+def package_name(loop: object) -> str:
     """Return the name of the package that defines `loop`: "lightning.pytorch" or "pytorch_lightning"."""
     module = next(cls.__module__ for cls in type(loop).__mro__ if cls.__name__ == "_Loop")
     return module.partition(".loops")[0]
@@ -387,6 +388,8 @@ def on_epoch_loop_reset(original: Function, self: Any, *args: object, **kwargs: 
     fit_loop = self.trainer.fit_loop
     pending = _pending.get(fit_loop)
     has_states = pending is not None and pending.entry is not None
+    if has_states:
+        check_resume_is_supported(package_name(self))
     if not has_states or not all(map(is_managed, _loaders(fit_loop))):
         original(self, *args, **kwargs)
         return
@@ -484,7 +487,7 @@ def _reset_loaders(epoch_loop: Any, checkpoint: _Checkpoint) -> None:
     combined = epoch_loop.trainer.fit_loop._combined_loader
     if checkpoint.restores_unmanaged:
         combined._load_state_dicts(checkpoint.lightning_states)
-    set_epoch = sys.modules[_package_name(epoch_loop) + ".loops.fit_loop"]._set_sampler_epoch
+    set_epoch = sys.modules[package_name(epoch_loop) + ".loops.fit_loop"]._set_sampler_epoch
     in_mid_epoch = epoch_loop.batch_progress.current.ready > 0
     for loader in combined.flattened:
         keeps_its_epoch = in_mid_epoch and is_managed(loader) and loader._position().loaded is not None

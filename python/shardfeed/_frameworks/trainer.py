@@ -14,9 +14,10 @@ from .._base.warning import warn
 _LEAK = "Documents packed into the same row can attend to each other."
 # Layers that carry a state from token to token, and need seq_idx to reset it.
 _RECURRENT_LAYERS = {"conv", "mamba", "linear_attention"}
-# The first transformers version in which a model detects document boundaries from position_ids, where
-# sys.maxsize means never. Other model types detect them in every supported version.
+# The first transformers version in which a model detects document boundaries from position_ids. The listed model
+# types are exceptions to the default, and sys.maxsize means never.
 _MIN_PACKING_VERSIONS = {"bloom": (sys.maxsize, 0), "gpt_oss": (5, 0), "opt": (5, 0), "falcon": (5, 0)}
+_DEFAULT_MIN_PACKING_VERSION = (4, 53)
 
 
 def calling_trainer() -> Any:
@@ -160,7 +161,7 @@ def _attention_leak_advice(model_config: Any, batch: Mapping[str, object]) -> st
             "but the size is 3. Prepend each token's position in its document (0, 1, 2, ...)."
         )
     transformers = sys.modules["transformers"]
-    if kind in _MIN_PACKING_VERSIONS and is_before("transformers", _MIN_PACKING_VERSIONS[kind]):
+    if is_before("transformers", _MIN_PACKING_VERSIONS.get(kind, _DEFAULT_MIN_PACKING_VERSION)):
         return (
             f"In transformers {transformers.__version__}, model type {kind} does not detect document boundaries from "
             "position_ids. Use Dataset.bucket instead of pack."

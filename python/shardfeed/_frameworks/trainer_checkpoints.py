@@ -16,6 +16,7 @@ from .accelerate import check_split_batches
 from .accelerate_checkpoints import has_states, load_states, needs_state, offer_states, save_states, read_progress
 from .protocols import Adapter, LoaderLike
 from .trainer import calling_trainer
+from .versions import check_resume_is_supported
 from .wrapping import Function, around, is_loader
 
 IMPACT = (
@@ -87,7 +88,10 @@ def on_train_begin(
         resumes.begin_resume(
             resumes.TRAINER_ADVICE, between_epochs=float(state.epoch or 0).is_integer(), saved_progress=saved_progress
         )
-        shift = _describe_shift(getattr(self, "train_dataloader", None), state, args.gradient_accumulation_steps)
+        train_loader = getattr(self, "train_dataloader", None)
+        if needs_state(train_loader):
+            check_resume_is_supported("transformers")
+        shift = _describe_shift(train_loader, state, args.gradient_accumulation_steps)
         if shift and checkpoint is not None and has_states(checkpoint):
             refuse_resume(f"{shift} {resumes.IGNORE_DATA_SKIP_ADVICE}")
         elif shift:  # the checkpoint was saved without shardfeed, and must keep loading as it did

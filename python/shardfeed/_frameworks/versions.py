@@ -9,7 +9,7 @@ from types import CodeType, FunctionType
 from typing import NamedTuple
 
 from .._base.oldest import upgrade_advice
-from .._base.warning import warn
+from .._base.warning import refuse_resume, warn
 from .wrapping import Function, Wrapper
 
 _warned: set[tuple[str, str]] = set()
@@ -88,6 +88,12 @@ def _method_code_objects(cls: type) -> Iterator[CodeType]:
             function = inspect.unwrap(member) if isinstance(member, FunctionType) else None
             if isinstance(function, FunctionType):
                 yield function.__code__
+
+
+def check_resume_is_supported(package: str) -> None:
+    """Refuse a resume if `package` is older than we support. Such versions miscount the batches of a checkpoint."""
+    if advice := upgrade_advice(package.partition(".")[0]):
+        refuse_resume(f"The installed version of {package} can resume at the wrong batch. {advice}.")
 
 
 def warn_incompatible(package: str, reason: str, impact: str, category: type[UserWarning] = UserWarning) -> None:

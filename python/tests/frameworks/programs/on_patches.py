@@ -130,18 +130,34 @@ def check_upgrade_advice_depends_on_version(use, features):
                     use()
 
 
+class Model(lightning.LightningModule):
+    def __init__(self):
+        super().__init__()
+        self.weight = torch.nn.Parameter(torch.ones(1))
+
+    def training_step(self, batch):
+        return self.weight.sum()
+
+    def configure_optimizers(self):
+        return torch.optim.SGD(self.parameters(), 0.1)
+
+
+def check_unsupported_lightning_trains_but_does_not_resume():
+    def fit(kind, steps, checkpoint=None):
+        trainer = lightning.Trainer(max_steps=steps, logger=False, enable_checkpointing=False)
+        trainer.fit(Model(), kind(range(8), 2, num_workers=0), ckpt_path=checkpoint)
+        trainer.save_checkpoint("last.ckpt")
+
+    with mock.patch.object(lightning, "__version__", "2.4.0"):
+        for kind in shardfeed.Loader, shardfeed.DataLoader:
+            fit(kind, 2)
+            with pytest.raises(ValueError, match="can resume at the wrong batch. Upgrade lightning to 2.5"):
+                fit(kind, 4, "last.ckpt")
+
+
 def check_fit_with_missing_lightning_method():
     """Check that shardfeed's setup_data wrapper does not call a method of Lightning that is missing."""
-
-    class Model(lightning.LightningModule):
-        def training_step(self, batch):
-            return self.weight.sum()
-
-        def configure_optimizers(self):
-            return torch.optim.SGD(self.parameters(), 0.1)
-
     model = Model()
-    model.weight = torch.nn.Parameter(torch.ones(1))
     loop = lightning.pytorch.loops.fit_loop._FitLoop
     trainer = lightning.Trainer(max_epochs=1, logger=False, enable_checkpointing=False, enable_progress_bar=False)
     calls = []
@@ -164,4 +180,5 @@ def check(rank, world):
 
 
 fork_ranks(lambda rank, world: check_fit_with_missing_lightning_method(), 1)
+fork_ranks(lambda rank, world: check_unsupported_lightning_trains_but_does_not_resume(), 1)
 fork_ranks(check, 2)

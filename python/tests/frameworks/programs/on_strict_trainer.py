@@ -1,6 +1,8 @@
 """Even with SHARDFEED_STRICT_RESUME=1, Trainer raises an error if and only if it would resume at the wrong position."""
 
 import os
+import sys
+from unittest import mock
 
 import pytest
 import torch
@@ -51,6 +53,9 @@ def check(rank, world):
     for accumulation, effect in (1, "0.125 and repeat"), (4, "0.5 and skip"):
         with pytest.raises(ValueError, match=f"saved at epoch 0.25, but Trainer will resume at epoch {effect}"):
             train("32", 32, resume=1, accumulation=accumulation)
+    with mock.patch.object(sys.modules["transformers"], "__version__", "4.51.3"):
+        with pytest.raises(ValueError, match="can resume at the wrong batch. Upgrade transformers to 4.57"):
+            train("36", 36, resume=6)
 
 
 fork_ranks(check, 1)
