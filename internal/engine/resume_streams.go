@@ -86,7 +86,7 @@ func (r resumer) laneChangeAdvice(saved streamCursor, sourceID int) string {
 	case !saved.supportsLaneChange(sourceID):
 		return "train with this version until every lane (parallel reader) has produced a row, save the state, " +
 			"and resume from it with Config.AllowChanges"
-	case !r.cfg.AllowChanges:
+	case !r.cfg.AllowChanges || r.isMidStep: // new lanes would have no rows for the rest of the step
 		return "resume with Config.AllowChanges from a state saved at the end of an optimizer step"
 	}
 	return ""

@@ -77,9 +77,11 @@ class _MissingCore:
 
 @functools.cache
 def _core_name() -> str:
-    """Install _MissingCore in Pillow's Image class, and return the core's attribute name."""
-    sys.modules["PIL.Image"].Image._im = _MissingCore()
-    return "_im"
+    """Install _MissingCore in Pillow's Image class, and return the core's attribute name ("_im" since Pillow 11)."""
+    cls = sys.modules["PIL.Image"].Image
+    name = "_im" if "im" in vars(cls) else "im"
+    setattr(cls, name, _MissingCore())
+    return name
 
 
 def unsupported_version_reason() -> str:

@@ -116,6 +116,17 @@ def test_change_within_optimizer_step_is_an_error_until_it_is_undone(corpus, res
     assert ids == column(islice(make_loader(corpus, Tag(0), None, **options), 9), "id")
 
 
+def test_lanes_keep_their_number_within_optimizer_step(corpus):
+    options = {"num_workers": 0, "allow_changes": True, "accumulation": 3}
+    loader = make_loader(corpus, None, None, **options)
+    list(islice(loader, 4))
+    resumed = Loader(Stream(corpus, lanes=1, window=50), 4, as_="numpy", **options)
+    with pytest.warns(UserWarning, match="continues to use the 2 stream lanes.*end of an optimizer step"):
+        resumed.load_state_dict(loader.state_dict())
+        ids = column(islice(resumed, 8), "id")
+    assert ids == column(islice(loader, 8), "id")
+
+
 @pytest.mark.filterwarnings("ignore:.*produces different rows")
 @pytest.mark.parametrize("batches", [1, 2, 4])
 def test_changed_stream_resumes_within_later_optimizer_step(corpus, batches):
