@@ -555,6 +555,7 @@ _LIGHTNING_RESUMES_DATALOADER = Feature(
             None,
             "It draws a seed too late, so the wrapper of on_run_start calls it.",
             needs={_EPOCH_LOOP: "restarted_on_train_batch_end"},
+            since=(2, 5),  # with an older version, the other patches must still apply, to refuse a resume
         ),
         Patch(
             _FIT_LOOP,
@@ -590,6 +591,7 @@ _LIGHTNING_RESUMES_DATALOADER = Feature(
             lightning_dataloader.on_fit_loop_reset,
             "After an epoch's last batch, it treats the next epoch as started.",
             needs={_FIT_LOOP: "reset_restart_stage restarted_mid_epoch"},
+            since=(2, 5),
         ),
         Patch(
             _EPOCH_LOOP,
