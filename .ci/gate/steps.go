@@ -114,7 +114,7 @@ func (p *plan) installPython() {
 	if p.hasPython {
 		os.Setenv("SHARDFEED_PYTHON", p.python) // used by the Go tests
 	} else {
-		p.skipOrFail("the tests of Python, ruff and mypy", "they need python3 with venv, and the packages in python/tests/requirements.txt")
+		p.skipOrFail("the tests of Python, ruff and mypy", "they need the Python of .python-version with venv, and the packages in python/tests/requirements.txt")
 	}
 }
 

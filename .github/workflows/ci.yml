@@ -36,7 +36,7 @@ jobs:
       - if: runner.os == 'Windows'
         uses: actions/setup-python@v5
         with:
-          python-version: "3.14"
+          python-version-file: .python-version
       - if: runner.os == 'Windows'
         shell: bash
         run: |
@@ -58,7 +58,7 @@ jobs:
           check-latest: true
       - uses: actions/setup-python@v5
         with:
-          python-version: "3.14"
+          python-version-file: .python-version
       - if: runner.os == 'macOS'
         run: brew install jpeg-turbo libdeflate webp
       - if: runner.os == 'Linux'

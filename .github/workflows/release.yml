@@ -20,7 +20,7 @@ jobs:
           check-latest: true
       - uses: actions/setup-python@v5
         with:
-          python-version: "3.14"
+          python-version-file: .python-version
       - uses: mamba-org/setup-micromamba@v2
       - run: sudo apt-get update && sudo apt-get install -y qemu-user libc6-arm64-cross
       - run: python3 -m release
@@ -42,7 +42,7 @@ jobs:
       - uses: actions/checkout@v4
       - uses: actions/setup-python@v5
         with:
-          python-version: "3.14"
+          python-version-file: .python-version
       - uses: actions/download-artifact@v4
         with:
           name: dist

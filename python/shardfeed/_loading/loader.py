@@ -40,7 +40,7 @@ from .._running.stats import Stats, Times, should_print_stats
 from .stepper import Stepper
 
 if TYPE_CHECKING:
-    from typing_extensions import Unpack
+    from typing import Unpack
 
     from .._options.hints import LoaderOptions
 else:

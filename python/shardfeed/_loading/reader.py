@@ -278,7 +278,8 @@ class Reader:
         if self._bookmarks is not None:  # the data is a Stream
             take = partial(self._next_stream_batch, feed, self._bookmarks, epoch, itertools.count(skip))
         order = self.table["order"]  # load_state_dict may change the order during the loop
-        may_change_midway = feed.in_loop() is not None  # whether the loop can change a transform that is in use
+        # Whether the transforms need a new snapshot when the iteration ends. Those in this process may change meanwhile.
+        needs_snapshot = feed.in_loop() is not None
         try:
             for number in range(skip, end):
                 batch = make_batch(*take(queue))
@@ -296,8 +297,8 @@ class Reader:
                     batch._origins,
                     batch.dropped,
                 )
-                if may_change_midway and number == end - 1:  # the program may close this generator much later
-                    may_change_midway = self._must_reload_transforms()
+                if needs_snapshot and number == end - 1:  # the program may close this generator much later
+                    needs_snapshot = self._must_reload_transforms()
                 yield new_tuple(Step, fields), batch  # faster than Step(*fields)
                 del batch  # lets the batch buffer be reused
             # The epoch is complete. Its queue is already reading the next one, unless the process or order has changed.
@@ -309,7 +310,7 @@ class Reader:
             if queue is not None:
                 feed.end(queue)
             # A transform in this process has seen the changes made during the iteration, and may have made them itself.
-            if may_change_midway and self.feed is feed and feed.alive():
+            if needs_snapshot and self.feed is feed and feed.alive():
                 self._watch_transforms()
 
     def _take_prefetched_queue(self, feed: Feed, epoch: int, first_batch: int) -> BatchQueue | None:

@@ -7,17 +7,13 @@ from array import array
 from collections.abc import Iterable, Iterator, Mapping, MappingView, Sequence
 from itertools import chain
 from multiprocessing import context, reduction
-from typing import Any, NoReturn, SupportsIndex, TypeVar, overload
+from typing import Any, NoReturn, Self, SupportsIndex, overload
 
 import numpy
 
 from .._base.stand_ins import StandIn
 from .edits import EditCheckingReader
 from .records import store
-
-_Key = TypeVar("_Key")
-_Item = TypeVar("_Item")
-_Self = TypeVar("_Self")
 
 
 @overload
@@ -67,7 +63,7 @@ class _SharedContainer(StandIn):
 
     __delitem__ = __setitem__
 
-    def __deepcopy__(self: _Self, memo: object = None) -> _Self:
+    def __deepcopy__(self, memo: object = None) -> Self:
         return self
 
     __copy__ = __deepcopy__
@@ -77,7 +73,7 @@ class _SharedContainer(StandIn):
         return shared, (self._replaced_type(self),)
 
 
-class SharedList(_SharedContainer, Sequence[_Item]):
+class SharedList[Item](_SharedContainer, Sequence[Item]):
     """A read-only list in shared memory. It exposes a range of the stored items, so slicing returns a view."""
 
     _replaced_type = list
@@ -90,9 +86,9 @@ class SharedList(_SharedContainer, Sequence[_Item]):
         return len(self._numbers)
 
     @overload
-    def __getitem__(self, index: SupportsIndex) -> _Item: ...
+    def __getitem__(self, index: SupportsIndex) -> Item: ...
     @overload
-    def __getitem__(self, index: slice) -> SharedList[_Item]: ...
+    def __getitem__(self, index: slice) -> SharedList[Item]: ...
     def __getitem__(self, index: Any) -> Any:
         try:
             selected = self._numbers[index]
@@ -102,7 +98,7 @@ class SharedList(_SharedContainer, Sequence[_Item]):
             raise TypeError(f"Indices of a shared list must be integers or slices, but got {index!r}.") from None
         return SharedList(self._reader, selected) if type(selected) is range else self._reader.read(selected)
 
-    def __iter__(self) -> Iterator[_Item]:
+    def __iter__(self) -> Iterator[Item]:
         return self._reader.iterate(map(self._reader.read, self._numbers))
 
     def __eq__(self, other: object) -> bool:
@@ -116,7 +112,7 @@ class SharedList(_SharedContainer, Sequence[_Item]):
         return f"<shared list of {len(self):,} items>"
 
 
-class SharedDict(_SharedContainer, Mapping[_Key, _Item]):
+class SharedDict[Key, Item](_SharedContainer, Mapping[Key, Item]):
     """A read-only dict in shared memory. With n entries, record i stores a value, and record n + i stores its key.
 
     Keys are hashed into buckets. The lookup table contains the n entry indices sorted by bucket, followed by each
@@ -136,20 +132,20 @@ class SharedDict(_SharedContainer, Mapping[_Key, _Item]):
     def __len__(self) -> int:
         return self._length
 
-    def __iter__(self) -> Iterator[_Key]:
+    def __iter__(self) -> Iterator[Key]:
         return self._reader.iterate(map(self._records.load, range(self._length, 2 * self._length)))
 
-    def __reversed__(self) -> Iterator[_Key]:
+    def __reversed__(self) -> Iterator[Key]:
         return map(self._records.load, reversed(range(self._length, 2 * self._length)))
 
     def __contains__(self, key: object) -> bool:
         return self._find(key) is not None
 
-    def __getitem__(self, key: _Key) -> _Item:
+    def __getitem__(self, key: Key) -> Item:
         entry = self._find(key)
         if entry is None:
             raise KeyError(key)
-        item: _Item = self._reader.read(entry)
+        item: Item = self._reader.read(entry)
         return item
 
     def __repr__(self) -> str:

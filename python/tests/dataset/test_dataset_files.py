@@ -15,6 +15,7 @@ import pytest
 from PIL import Image
 
 from shardfeed import Dataset, Loader, concat, mix
+from shardfeed._data.files import common_prefix
 
 
 def write_ids(path, first, end):
@@ -153,3 +154,10 @@ def test_pickle_from_older_release_still_loads(tmp_path):
         io.BytesIO(pickle.dumps(Loader(data, 2, shuffle=False, transform=dict, as_="numpy")))
     ).load()
     assert [batch["id"].tolist() for batch in loader] == [[3, 1]]
+
+
+@pytest.mark.parametrize(
+    "names, prefix", [([], ""), (["ab", "a", "abc"], "a"), (["part-10", "part-2"], "part-"), (["a", "b"], "")]
+)
+def test_common_prefix(names, prefix):
+    assert common_prefix(names) == prefix

@@ -10,7 +10,7 @@ import pickle
 import sys
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, nullcontext
-from typing import Any, TypeVar
+from typing import Any
 
 from ..._base.devices import global_cuda_generators
 from ..._base.hints import Index, RandomGenerator, UserDataset
@@ -26,7 +26,6 @@ from .lengths import LengthCheck
 from .refusals import Refusal, check_sampler
 from .sampler_copies import SamplerTemplate, all_samplers
 
-_Batch = TypeVar("_Batch")
 
 _CHUNK = 64  # the items to take from a custom sampler at once, since swapping the global generators takes time
 
@@ -71,14 +70,14 @@ class EpochSamplers:
         _set_epoch(sampler, epoch)
         return sampler
 
-    def batches(
+    def batches[Batch](
         self,
         start: int,
         count: int | None,
         lengths: LengthCheck,
         length_of: Callable[[Any], int],
-        batches_of: Callable[[Any, int], Iterator[_Batch]],
-    ) -> Iterator[tuple[int, int, _Batch]]:
+        batches_of: Callable[[Any, int], Iterator[Batch]],
+    ) -> Iterator[tuple[int, int, Batch]]:
         """Iterate over (epoch, batch number in the epoch, indices) for `count` batches, starting at batch `start`.
 
         length_of(sampler) counts the batches of an epoch's sampler, and batches_of(sampler, epoch) yields them.
@@ -92,14 +91,14 @@ class EpochSamplers:
             self._check_length(lengths, length_of(self.sampler(0)))
         return itertools.islice(self._batches_from(epoch, skip, lengths, length_of, batches_of), count)
 
-    def _batches_from(
+    def _batches_from[Batch](
         self,
         first_epoch: int,
         skip: int,
         lengths: LengthCheck,
         length_of: Callable[[Any], int],
-        batches_of: Callable[[Any, int], Iterator[_Batch]],
-    ) -> Iterator[tuple[int, int, _Batch]]:
+        batches_of: Callable[[Any, int], Iterator[Batch]],
+    ) -> Iterator[tuple[int, int, Batch]]:
         for epoch in itertools.count(first_epoch):
             sampler = self.sampler(epoch)
             length = _require_nonempty(length_of(sampler), epoch)

@@ -6,12 +6,11 @@ import functools
 import inspect
 import threading
 from collections.abc import Callable
-from typing import Any, NamedTuple, Protocol, TypeVar, overload
+from typing import Any, NamedTuple, Protocol, overload
 
 from ..._base.forks import after_fork
 from ..._options.checks import integer
 
-_Method = TypeVar("_Method", bound=Callable[..., Any])
 
 _DEFAULT_THREADS = 16
 _ATTRIBUTE = "_shardfeed_read_ahead"  # functools.wraps copies it, so the wrappers of other decorators have it too
@@ -46,7 +45,7 @@ this_thread = _ThisThread()
 @overload
 def read_ahead[Method: Callable[..., Any]](method: Method, /) -> Method: ...
 @overload
-def read_ahead(*, threads: int = ...) -> Callable[[_Method], _Method]: ...
+def read_ahead[Method: Callable[..., Any]](*, threads: int = ...) -> Callable[[Method], Method]: ...
 def read_ahead(method: Any = None, /, *, threads: int = _DEFAULT_THREADS) -> Any:
     """Decorate a Dataset method that waits for I/O, so that the loader calls it ahead of time in background threads.
 
