@@ -278,7 +278,7 @@ class Reader:
         if self._bookmarks is not None:  # the data is a Stream
             take = partial(self._next_stream_batch, feed, self._bookmarks, epoch, itertools.count(skip))
         order = self.table["order"]  # load_state_dict may change the order during the loop
-        # Whether the transforms need a new snapshot when the iteration ends. Those in this process may change meanwhile.
+        # Transforms in this process may change during the iteration, and then need a new snapshot at its end.
         needs_snapshot = feed.in_loop() is not None
         try:
             for number in range(skip, end):
