@@ -118,8 +118,8 @@ func (p *Pipeline) initImageDecoding(ctx context.Context) error {
 		return err
 	}
 	p.images = images
-	if !p.columnsPending { // Describe runs after Open has returned, when openedDataset must not change
-		p.imageCorrections = images.Corrections
+	if !p.columnsPending { // Describe runs after Open has returned, when the set must not change
+		p.set.SetImageCorrections(images.Corrections)
 	}
 	p.columns = images.Columns
 	p.batches.kinds = columnKinds(p.reader.Columns)

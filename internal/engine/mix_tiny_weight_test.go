@@ -143,6 +143,7 @@ func TestSourceWithLessThanOneRowPerEpochGetsItsShare(t *testing.T) {
 func TestResumeWithLessThanOneRowPerEpoch(t *testing.T) {
 	sources := sourcesOfIDs(t, 3, false)
 	mixture := engine.Mix(sources, []float64{50, 49, 1}, 16)
+	own := func(seed int) engine.Dataset { return seededData{rows: 100, seed: seed}.dataset() }
 	for name, c := range map[string]struct {
 		data        engine.Dataset
 		order       string
@@ -151,6 +152,7 @@ func TestResumeWithLessThanOneRowPerEpoch(t *testing.T) {
 		"shuffled":          {mixture, "shuffled", true},
 		"streaming":         {mixture, "streaming", false},
 		"fixed draw":        {mixture.Select([]int{0, 1, 2, 3, 4, 5, 6, 7}), "shuffled", false},
+		"without files":     {engine.Mix([]engine.Dataset{own(1), own(2), own(3)}, []float64{50, 49, 1}, 16), "shuffled", true},
 		"one row per epoch": {engine.Mix(sources, []float64{8, 7, 1}, 16), "shuffled", false},
 		"one and a half":    {engine.Mix(sources, []float64{16, 13, 3}, 16), "shuffled", false},
 	} {

@@ -21,8 +21,6 @@ type openedDataset struct {
 
 	epochLimit *singleEpochLimit // nil unless all epochs would omit the same rows
 
-	imageCorrections []string // see imaging.BatchDecoder.Corrections
-
 	transformSem *semaphore.Weighted // limits the number of concurrent stream transforms
 }
 

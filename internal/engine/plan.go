@@ -50,9 +50,12 @@ func (p *samplingPlan) forEpoch(epoch int) *samplingPlan {
 }
 
 // setFingerprint sets the fingerprint that the plan's cursors record. sources is indexed by source ID.
-func (p *samplingPlan) setFingerprint(c Config, sources []fingerprint.Source) {
+func (p *samplingPlan) setFingerprint(c Config, set *view.Set, sources []fingerprint.Source) {
 	p.files = fingerprint.Files{Sources: sources, Selection: view.HashSelection(c.Select)}
 	p.filesPrefix = p.files.Prefix()
+	if p.filesPrefix == "" && len(set.Corrections()) > 0 { // or the cursors would look like those from before the corrections
+		p.filesPrefix = fingerprint.Unknown
+	}
 }
 
 // newSamplingPlan returns the sampling plan for a new training run over dataset s.
@@ -111,7 +114,7 @@ func buildPlan(c Config, data runstate.Data, run runstate.State) (*samplingPlan,
 		return nil, err
 	}
 	p := &samplingPlan{runState: run, sampler: d, batches: d.Batches()}
-	p.setFingerprint(c, run.Fingerprints())
+	p.setFingerprint(c, data.Set, run.Fingerprints())
 	// DropLast is applied to a copy, only to count the steps. Epoch then stops after that many.
 	counted := p.batches
 	counted.DropLast = c.DropLast
@@ -134,7 +137,7 @@ func buildStreamPlan(c Config, data runstate.Data, run streamstate.Run) (*sampli
 	}
 	share := order.Deal(c.Seed, c.Rank, c.World, c.Tail) // this rank's share of the order
 	p := &samplingPlan{sampler: d, batches: d.Batches(), steps: share.Steps(), stream: &streamPlan{Run: run, rank: share}}
-	p.setFingerprint(c, run.Fingerprints())
+	p.setFingerprint(c, data.Set, run.Fingerprints())
 	if c.DropLast {
 		p.steps = order.Len() / d.Global // counts only full steps
 	}

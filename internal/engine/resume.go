@@ -37,7 +37,7 @@ func (r resumer) resume(c sampler.Cursor) (next *samplingPlan, at sampler.Cursor
 		return nil, c, err
 	}
 	r.savedFiles, r.isMidStep = saved.files, saved.extraBatches > 0
-	r.correction = fingerprint.OutdatedBy(c.Order, slices.Concat(r.set.Corrections(), r.imageCorrections, r.splitCorrections(saved.cursor)))
+	r.correction = fingerprint.OutdatedBy(c.Order, slices.Concat(r.set.Corrections(), r.splitCorrections(saved.cursor)))
 	if saved.files.IsKnown() && saved.files.Selection != r.initialPlan.files.Selection {
 		return nil, c, fault.Optionf("sampler: Config.Select lists different rows than when the state was saved; " +
 			"restore the original selection, or start a new epoch without the saved state")

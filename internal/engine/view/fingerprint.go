@@ -35,8 +35,12 @@ func (s *Set) Fingerprint() fingerprint.Dataset {
 	return s.fingerprint
 }
 
-// Corrections returns the Traits.Corrections of all tables and streams of the set, and those of its operations.
-func (s *Set) Corrections() (all []string) {
+// SetImageCorrections records the corrections that affect how the set's images are decoded.
+func (s *Set) SetImageCorrections(corrections []string) { s.imageCorrections = corrections }
+
+// Corrections returns the Traits.Corrections of all tables and streams of the set, and those of its operations and images.
+func (s *Set) Corrections() []string {
+	all := slices.Clone(s.imageCorrections)
 	for _, t := range s.tables() {
 		all = append(all, t.corrections()...)
 		if t.hasCorrectedSpans {

@@ -56,6 +56,8 @@ type Set struct {
 	names           []string  // the name of each child, or nil
 	requestedLength int       // the epoch length that was passed to Mix, which may be 0
 
+	imageCorrections []string // see SetImageCorrections
+
 	fingerprintOnce sync.Once
 	fingerprint     fingerprint.Dataset // see Fingerprint
 
