@@ -63,6 +63,8 @@ def is_arrow(data: Any) -> bool:
     """Return whether `data` can be exported as an Arrow table, as pyarrow, Hugging Face and Polars data can."""
     if type(data).__module__ == "datasets.arrow_dataset":
         return not data._format_kwargs  # the Arrow data doesn't reflect a transform set by with_transform()
+    if any(kind.__module__.startswith("datasets.") for kind in type(data).__mro__):
+        return False  # an IterableDataset may not fit in memory, and a subclass may change the rows
     return hasattr(data, "__arrow_c_stream__") and not hasattr(type(data), "dtype")  # a Series is an array
 
 
