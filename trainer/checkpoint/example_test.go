@@ -30,7 +30,7 @@ func Example() {
 		case err != nil:
 			panic(err)
 		default:
-			fmt.Println("from step", c.Step, at, c.Tensors)
+			fmt.Println("from step", c.Step, at, c.Tensors[0].Name, c.Tensors[0].Data)
 		}
 		c.Tensors[0].Data[1]++ // stands in for training
 		accuracy := 0.97       // stands in for evaluation
@@ -41,5 +41,5 @@ func Example() {
 	}
 	// Output:
 	// from the beginning
-	// from step 500 {1 20} [{fc1.bias [2] [0 1]}]
+	// from step 500 {1 20} fc1.bias [0 1]
 }

@@ -11,8 +11,9 @@ import (
 	"testing"
 )
 
-// The range of ports to try. It lies below the ephemeral ports used for outgoing connections.
-const firstPort, portCount = 10_000, 20_000
+// The range of ports to try. It and the range of their locks, which follows it, lie below the ephemeral ports used for
+// outgoing connections.
+const firstPort, portCount = 10_000, 10_000
 
 // portCounter selects the next port to try. It starts at a random value, to avoid collisions with other test
 // processes.
@@ -33,8 +34,8 @@ func Port(t testing.TB) int {
 	t.Helper()
 	for range portCount {
 		port := firstPort + int(portCounter.Add(1)%portCount)
-		// The UDP port of the same number serves as a lock, which leaves the TCP port free for the test.
-		lock, err := net.ListenUDP("udp4", &net.UDPAddr{IP: net.IPv4(127, 0, 0, 1), Port: port})
+		// A second port serves as a lock, which leaves the first free for the test. Under Wine, Go cannot listen on UDP.
+		lock, err := net.Listen("tcp4", fmt.Sprint("127.0.0.1:", port+portCount))
 		if err != nil {
 			continue
 		}

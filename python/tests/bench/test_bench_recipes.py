@@ -13,6 +13,8 @@ from types import SimpleNamespace
 import numpy as np
 import pytest
 
+from shardfeed._base.memory_files import memory_file
+
 psutil = pytest.importorskip("psutil")
 sys.path.append(str(Path(__file__).parents[3] / "bench"))
 
@@ -187,7 +189,7 @@ def test_bench_script_uses_installed_package_without_psutil(tmp_path):
 
 def test_memory_meter_counts_memfd_once_mapped_or_not():
     before = meter.memory().value
-    with open(os.memfd_create("batch"), "r+b") as file:
+    with open(memory_file("batch"), "r+b") as file:
         os.posix_fallocate(file.fileno(), 0, 100_000_000)
         assert meter.memory().value - before == pytest.approx(100, abs=20)
         with mmap.mmap(file.fileno(), 0) as mapping:

@@ -24,6 +24,7 @@ from contextlib import contextmanager, suppress
 
 import numpy
 import pytest
+from process_handles import pidfd_open
 
 from shardfeed import Dataset, Loader, Stream, mix, sample_seed, write
 from shardfeed._transforms.state_checks import stateful, variables
@@ -600,7 +601,7 @@ def test_trial_process_skips_exit_handlers_and_finalizers(tmp_path):
 def test_closing_trial_process_kills_its_children():
     fork = TrialProcess(lambda _: subprocess.Popen([sys.executable, "-c", "import signal; signal.pause()"]).pid)
     child = fork.call(None)
-    ended = os.pidfd_open(child)
+    ended = pidfd_open(child)
     fork.close()
     assert select.select([ended], [], [], 20)[0]
     os.close(ended)

@@ -1,6 +1,5 @@
 """Tests of DataLoader's native ImageFolder path, compared with the same loader under SHARDFEED_NATIVE=0."""
 
-import ctypes
 import gc
 import json
 import os
@@ -14,6 +13,7 @@ from pathlib import Path
 
 import numpy
 import pytest
+from process_handles import pidfd_open
 
 torch = pytest.importorskip("torch")
 torchvision = pytest.importorskip("torchvision")
@@ -373,15 +373,12 @@ def test_killed_go_process_is_restarted(root):
     )
 
 
-PIDFD_OPEN = 434  # The system call number. conda-forge's Python, which .ci/stack may use, lacks os.pidfd_open.
-
-
 def test_go_process_exits_when_its_worker_is_killed(root):
     batches = iter(make_shuffled_loader(ImageFolder(root, training_transform()), 1, num_workers=1))
     next(batches)
     worker = batches._workers[0].pid
     (engine,) = engine_pids(worker)
-    with open(ctypes.CDLL(None).syscall(PIDFD_OPEN, engine, 0), "rb", 0) as ended:
+    with open(pidfd_open(engine), "rb", 0) as ended:
         os.kill(worker, signal.SIGKILL)
         assert select.select([ended], [], [], 60)[0]
     with pytest.raises(RuntimeError, match="exited unexpectedly"):

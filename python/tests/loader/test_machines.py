@@ -10,6 +10,7 @@ from contextlib import suppress
 from pathlib import Path
 
 import pytest
+from process_handles import pidfd_open
 
 import shardfeed
 from shardfeed import Loader
@@ -122,7 +123,7 @@ def test_sigterm_ends_job_only_if_no_handler_is_installed(tmp_path):
         assert python.stdout.readline() == b"started\n"
         job = descendant_pids(python.pid)
         [server] = [pid for pid in job if descendant_pids(pid)]
-        ended = os.pidfd_open(server)
+        ended = pidfd_open(server)
         for pid in [*job, python.pid]:
             os.kill(pid, signal.SIGTERM)
         assert select.select([ended], [], [], 60)[0]

@@ -14,6 +14,7 @@ from pathlib import Path
 
 import numpy
 import pytest
+from process_handles import pidfd_open
 
 from shardfeed import Dataset, mix
 from test_loader_bad import children, in_child, left
@@ -142,7 +143,7 @@ def test_reader_exits_with_parent_even_if_a_fork_survives(table):
     with subprocess.Popen(
         [sys.executable, "-c", program, table(10)], stdin=subprocess.PIPE, stdout=subprocess.PIPE
     ) as python:
-        process = os.pidfd_open(int(python.stdout.readline()))
+        process = pidfd_open(int(python.stdout.readline()))
         python.kill()
         assert select.select([process], [], [], 60)[0]
         os.close(process)

@@ -21,6 +21,7 @@ from pathlib import Path
 
 import numpy
 import pytest
+from process_handles import pidfd_open
 
 import shardfeed
 from shardfeed._base import frames
@@ -218,7 +219,7 @@ def await_exit(pid):
             return bool(
                 select.kqueue().control([select.kevent(pid, select.KQ_FILTER_PROC, fflags=select.KQ_NOTE_EXIT)], 1, 60)
             )
-        with open(os.pidfd_open(pid)) as process:
+        with open(pidfd_open(pid)) as process:
             return bool(select.select([process], [], [], 60)[0])
     except ProcessLookupError:
         return True
