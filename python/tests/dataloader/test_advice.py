@@ -141,7 +141,7 @@ PROGRAM = """
 import time
 from torch.utils.data import DataLoader
 
-list(DataLoader(range(8), num_workers=1, collate_fn=lambda rows: time.sleep(0.2)))
+list(DataLoader(range(8), num_workers=1, collate_fn=lambda rows: time.sleep(0.2), multiprocessing_context="fork"))
 """
 
 

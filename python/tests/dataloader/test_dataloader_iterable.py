@@ -222,7 +222,9 @@ class HuggingFaceWrapper(IterableDataset):
         return self.inner.state_dict()
 
     def load_state_dict(self, state):
+        epoch = self.inner.epoch
         self.inner.load_state_dict(state)
+        self.inner.set_epoch(epoch)  # lose the saved epoch, as datasets does before version 5.3
 
 
 def read_with_and_without_resume(make_dataset, stop, workers):

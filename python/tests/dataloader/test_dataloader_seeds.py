@@ -13,6 +13,7 @@ torch = pytest.importorskip("torch")
 from noisy import Noisy, Repeating, draw_from_global_rngs, generators, batches_to_lists, noise_of, rows_of, seed_all
 from test_dataloader_resume import as_rank
 from torch.utils.data import BatchSampler, ConcatDataset, DistributedSampler, Subset
+from warned import warns_once
 
 import shardfeed
 from shardfeed import DataLoader
@@ -278,14 +279,13 @@ class DatasetWithRng(Noisy):
 
 @pytest.mark.parametrize("workers", [0, 2])
 def test_warns_once_if_dataset_has_private_rng(workers):
-    with pytest.warns(UserWarning, match="its own random number generator") as caught:
+    with warns_once("its own random number generator"):
         loader = DataLoader(DatasetWithRng(), 2, num_workers=workers)
         batches_to_lists(loader)
         batches_to_lists(loader)
-    assert len(caught) == 1
 
 
-@pytest.mark.filterwarnings("error")
+@pytest.mark.filterwarnings("error", "ignore:.*use of fork")
 def test_albumentations_transforms_are_seeded():
     library = pytest.importorskip("albumentations")
 

@@ -262,8 +262,11 @@ def test_invalid_worker_and_prefetch_options_raise(monkeypatch):
 
 
 PROGRAM = """
+import multiprocessing
 from torch.utils.data import DataLoader, IterableDataset, dataloader, get_worker_info
 import shardfeed
+
+multiprocessing.set_start_method("fork")
 
 class Endless(IterableDataset):
     def __iter__(self):
