@@ -120,3 +120,10 @@ def pending_tensors(monkeypatch):
         known = {cls.__module__ for cls in sys.modules["torch"].Tensor.__subclasses__()}
         is_of_library = tensors._is_of_library
         monkeypatch.setattr(tensors, "_is_of_library", lambda module: module in known or is_of_library(module))
+
+
+@pytest.fixture(autouse=True)
+def forget_earlier_loaders():
+    """Keep the DataLoaders of earlier tests from counting as other views of the same rows, which get other seeds."""
+    if corrections := sys.modules.get("shardfeed._dataloader.seeding.corrections"):
+        corrections._seen.clear()

@@ -562,7 +562,7 @@ def test_retry_on_worker_with_different_globals_is_detected(monkeypatch, attempt
         pytest.raises((ValueError, UserWarning), match="workers do not all have the same code"),
         warnings.catch_warnings(),
     ):
-        warnings.simplefilter("error")
+        warnings.simplefilter("error", UserWarning)
         shardfeed.write(
             "out", rows, transform=multiply_or_fail_from_env, executor=RetryingExecutor(monkeypatch, *attempts), tasks=1
         )

@@ -10,7 +10,7 @@ import pytest
 
 from shardfeed import Dataset, Loader, Stream, _command, concat, write
 
-pytestmark = pytest.mark.filterwarnings("error")
+pytestmark = pytest.mark.filterwarnings("error", "ignore:.*use of fork")
 
 NOON = datetime.datetime(2020, 1, 1, 12)
 SECONDS = 1577880000
