@@ -47,7 +47,7 @@ class BatchRequest(NamedTuple):
         for frame in _frames():
             if (id(frame), id(frame.f_code)) == (self.frame_id, self.code_id):
                 loop = _loop_offsets(frame.f_code, self.offset)
-                return bool(loop) and frame.f_lasti not in loop
+                return bool(loop) and not any(each in loop for each in _with_try_starts(frame.f_code, frame.f_lasti))
         return False
 
 
@@ -62,6 +62,20 @@ def _frames(ignored_packages: Collection[str] = ()) -> Iterator[FrameType]:
 def _requesting_frame() -> FrameType | None:
     """Return the program's innermost frame that is not a generator's."""
     return next((each for each in _frames(FRAMEWORKS) if not each.f_code.co_flags & inspect.CO_GENERATOR), None)
+
+
+@lru_cache(maxsize=16)
+def _with_try_starts(code: CodeType, offset: int) -> tuple[int, ...]:
+    """Return `offset` and, if it is in exception handlers, the offsets at which their try statements start.
+
+    Python moves all handlers to the end of the bytecode, so a handler's own offset doesn't show which loop it is in.
+    """
+    entries = dis.Bytecode(code).exception_entries  # type: ignore[attr-defined]
+    offsets = [offset]
+    while earlier := [entry for entry in entries if entry.start < entry.target <= offsets[-1]]:
+        handler = max(entry.target for entry in earlier)
+        offsets.append(min(entry.start for entry in earlier if entry.target == handler))
+    return tuple(offsets)
 
 
 @lru_cache(maxsize=16)

@@ -210,7 +210,10 @@ def test_state_can_be_rewound_across_epoch_boundaries(own):
 def test_rewinding_state_too_far_raises(table):
     loader = Loader(table(100), 1)
     batches = iter(loader)
-    states = [loader.state_dict() for _ in itertools.islice(batches, 20)]
+    states = []
+    for _ in range(20):
+        next(batches)
+        states.append(loader.state_dict())
     assert [loader.state_dict(back=back) for back in range(17)] == states[:-18:-1]
     with pytest.raises(ValueError, match="back=17 is out of range: .* rewind at most 16"):
         loader.state_dict(back=17)
