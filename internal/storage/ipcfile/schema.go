@@ -376,7 +376,7 @@ func (f *File) Columns(names []string) ([]Column, error) {
 		case !ok:
 			return nil, f.WrapError(fmt.Errorf("the file has no column %q; available columns: %q", name, all))
 		case name == "": // a damaged name is empty too
-			return nil, f.WrapError(fmt.Errorf("%w: a column has no name; name it, or select other columns with Options.Columns", ErrUnsupported))
+			return nil, f.WrapError(fmt.Errorf("%w: a column has no name; name it, or select only the other columns", ErrUnsupported))
 		case ambiguous[name]:
 			return nil, f.WrapError(fmt.Errorf("column %q: %w: duplicate column name", name, ErrUnsupported))
 		case chosen[name]:
