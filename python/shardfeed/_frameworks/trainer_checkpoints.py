@@ -88,7 +88,7 @@ def on_train_begin(
         resumes.begin_resume(
             resumes.TRAINER_ADVICE, between_epochs=float(state.epoch or 0).is_integer(), saved_progress=saved_progress
         )
-        train_loader = getattr(self, "train_dataloader", None)
+        train_loader: Any = getattr(self, "train_dataloader", None)
         if needs_state(train_loader):
             check_resume_is_supported("transformers")
         shift = _describe_shift(train_loader, state, args.gradient_accumulation_steps)
