@@ -308,7 +308,8 @@ def test_warns_once_if_no_transform_runs_natively(photos):
 def test_environment_variable_silently_disables_native_path(photos, monkeypatch):
     monkeypatch.setenv("SHARDFEED_NATIVE", "0")
     with warnings.catch_warnings():
-        warnings.simplefilter("error", UserWarning)
+        warnings.simplefilter("error")
+        warnings.filterwarnings("ignore", ".*use of fork")
         stats = assert_matches_python(photos, {"image": TRAIN})
     assert stats["samples"] == 0 and "SHARDFEED_NATIVE" in stats["reason"]
 

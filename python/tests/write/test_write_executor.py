@@ -562,7 +562,8 @@ def test_retry_on_worker_with_different_globals_is_detected(monkeypatch, attempt
         pytest.raises((ValueError, UserWarning), match="workers do not all have the same code"),
         warnings.catch_warnings(),
     ):
-        warnings.simplefilter("error", UserWarning)
+        warnings.simplefilter("error")
+        warnings.filterwarnings("ignore", ".*use of fork")
         shardfeed.write(
             "out", rows, transform=multiply_or_fail_from_env, executor=RetryingExecutor(monkeypatch, *attempts), tasks=1
         )
