@@ -257,14 +257,15 @@ const layers = `
 source    <
 hashcode  <
 classfile <
+colnames  <
 schema    < hashcode
 cpucache  <
 csvscan   <
 histogram <
 strips    < cpucache
-ipcfile   < source schema strips classfile
+ipcfile   < source schema strips classfile colnames
 manifest  < ipcfile
-format    < source schema ipcfile csvscan hashcode
+format    < source schema ipcfile csvscan hashcode colnames
 residency < source schema ipcfile mapped histogram progress
 retype    < schema ipcfile format
 scanlog   < format

@@ -3,6 +3,7 @@ package storage_test
 import (
 	"fmt"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
@@ -105,6 +106,32 @@ func TestCSVHeadersResemblingDataCauseNoWarning(t *testing.T) {
 		rows, warnings, err := readAllWithWarnings(t, dir, storage.Options{})
 		if rows != 30 || warnings != nil || err != nil {
 			t.Errorf("%s: got %d rows, warnings %q, error %v; want 30 rows and no warnings", header, rows, warnings, err)
+		}
+	}
+}
+
+func TestGeneratedNamesDoNotDisplaceTheHeader(t *testing.T) {
+	for _, c := range []struct {
+		header, column string
+		value          int
+		isCorrected    bool
+	}{
+		{",f0,f1", "f0", 20, true}, // pandas writes its index without a name
+		{",f0,f1", "f0.1", 10, true},
+		{"a,a,a.1", "a.1", 30, true},
+		{",a,a", "f0", 10, false},
+		{",a,a", "a.1", 30, false},
+	} {
+		dir, opts := inDirectory(t, tree{"a.csv": c.header + "\n10,20,30\n"}), storage.Options{Columns: []string{c.column}}
+		if got := readIntegers(t, dir, opts, c.column); !slices.Equal(got, []int{c.value}) {
+			t.Errorf("%+v: got the values %v", c, got)
+		}
+		if got := hasCorrections(t, dir, opts); got != c.isCorrected {
+			t.Errorf("%+v: the table has a correction: %t", c, got)
+		}
+		_, _, err := readAllWithWarnings(t, writeOldIndex(t, dir, storage.Options{}), opts)
+		if isRejected := err != nil && strings.Contains(err.Error(), "build the index again"); isRejected != c.isCorrected {
+			t.Errorf("%+v: an index of v0.12.0 gives the error %v", c, err)
 		}
 	}
 }

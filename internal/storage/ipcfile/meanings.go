@@ -25,7 +25,7 @@ func (f *File) Encodings(column string) traits.Encodings { return f.batchMeaning
 
 // readMeaning parses the logical type annotation (value.Meaning) of a top-level field and records it in f. It returns
 // the annotation without its time unit and encodings, which are recorded separately.
-func (f *File) readMeaning(field table) value.Meaning {
+func (f *File) readMeaning(name string, field table) value.Meaning {
 	text := metadataValue(field, slotFieldMetadata, MeaningKey)
 	if text == nil {
 		return value.Meaning{}
@@ -33,7 +33,7 @@ func (f *File) readMeaning(field table) value.Meaning {
 	if f.meanings == nil {
 		f.meanings, f.batchMeanings = map[string]value.Meaning{}, map[string]value.Meaning{}
 	}
-	name, m := string(field.bytes(slotName)), value.ParseMeaning(string(text))
+	m := value.ParseMeaning(string(text))
 	if m.Unit > 0 || m.Encodings != nil {
 		m.Unit = max(0, m.Unit)
 		f.batchMeanings[name] = m

@@ -1,11 +1,14 @@
 package ipcfile
 
 import (
+	"cmp"
 	"encoding/json"
+	"slices"
 
 	"github.com/apache/arrow/go/v15/arrow"
 
 	"github.com/shardfeed/shardfeed/internal/encoding/stablejson"
+	"github.com/shardfeed/shardfeed/internal/storage/colnames"
 )
 
 // indexKey is the schema metadata key under which shardfeed stores a pandasIndex. The key "pandas" is not used,
@@ -30,6 +33,23 @@ func (f *File) SetIndex(pandas []byte) {
 			f.indexColumns = append(f.indexColumns, name)
 		}
 	}
+}
+
+// NameColumns returns the names of the top-level fields, in which each empty name is replaced as in a CSV file. A first
+// field without a name is recorded as an index: Polars keeps that name from a CSV file that pandas has written.
+func (f *File) NameColumns(written []string) []string {
+	if !slices.Contains(written, "") {
+		return written
+	}
+	names := colnames.Distinct(written)
+	for i, name := range written {
+		names[i] = cmp.Or(name, names[i]) // a repeated name is an error when it is read
+	}
+	isIndex := len(written) > 1 && written[0] == ""
+	if isIndex && !slices.Contains(f.indexColumns, names[0]) {
+		f.indexColumns = append(f.indexColumns, names[0])
+	}
+	return names
 }
 
 func (f *File) readIndex(schema table) {

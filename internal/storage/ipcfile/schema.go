@@ -107,9 +107,18 @@ func (f *File) readSchema(t table) error {
 	}
 	f.readIndex(t)
 	f.readPaths(t)
+	written := make([]string, n)
 	for i := range n {
-		f.topFields = append(f.topFields, topField{string(fieldAt(i).bytes(slotName)), len(f.fields), s.layoutCounts})
-		if err := s.addField(fieldAt(i), partialColumn{isHidden: f.readMeaning(fieldAt(i)).Exact}); err != nil {
+		name := fieldAt(i).bytes(slotName)
+		if err := s.spendOnNames(len(name)); err != nil {
+			return err
+		}
+		written[i] = string(name)
+	}
+	for i, name := range f.NameColumns(written) {
+		f.topFields = append(f.topFields, topField{name, len(f.fields), s.layoutCounts})
+		top := partialColumn{name: name, path: []string{name}, isHidden: f.readMeaning(name, fieldAt(i)).Exact}
+		if err := s.addField(fieldAt(i), top); err != nil {
 			return fmt.Errorf("malformed schema: %w", err)
 		}
 		if kind := metadataValue(fieldAt(i), slotFieldMetadata, refsKey); kind != nil {
@@ -144,23 +153,29 @@ type partialColumn struct {
 	err      error // the reason why the column cannot be read, or nil
 }
 
-// addField adds the columns for the Arrow field t and its children. p describes the enclosing lists and structs.
-func (s *schemaParser) addField(t table, p partialColumn) error {
-	name := t.bytes(slotName)
-	inList := len(p.levels) > 0 && p.levels[len(p.levels)-1].kind != typeStruct
-	s.namesLeft -= len(p.name) + len(name)
-	if s.namesLeft < 0 {
+// spendOnNames takes n bytes from the budget for names, and returns an error if that is used up.
+func (s *schemaParser) spendOnNames(n int) error {
+	if s.namesLeft -= n; s.namesLeft < 0 {
 		return errors.New("malformed schema: the total length of the column names exceeds the size of the schema")
 	}
-	switch {
-	case len(p.levels) == 0:
-		p.name = string(name)
-	case !inList: // a list's item field also has a name, but it is irrelevant
-		p.name += "." + string(name)
-	default:
-		name = nil
+	return nil
+}
+
+// addField adds the columns for the Arrow field t and its children. p describes the enclosing lists and structs, or
+// has the name of t if t is a top-level field.
+func (s *schemaParser) addField(t table, p partialColumn) error {
+	if len(p.levels) > 0 {
+		name := t.bytes(slotName)
+		if err := s.spendOnNames(len(p.name) + len(name)); err != nil {
+			return err
+		}
+		if p.levels[len(p.levels)-1].kind == typeStruct {
+			p.name += "." + string(name)
+		} else { // a list's item field also has a name, but it is irrelevant
+			name = nil
+		}
+		p.path = append(slices.Clip(p.path), string(name))
 	}
-	p.path = append(slices.Clip(p.path), string(name))
 	s.fieldsLeft--
 	s.levelsLeft -= len(p.levels)
 	if s.fieldsLeft < 0 || s.levelsLeft < 0 || len(p.levels) > maxDepth {
@@ -375,8 +390,6 @@ func (f *File) Columns(names []string) ([]Column, error) {
 				name, all[:20], len(all)-20))
 		case !ok:
 			return nil, f.WrapError(fmt.Errorf("the file has no column %q; available columns: %q", name, all))
-		case name == "": // a damaged name is empty too
-			return nil, f.WrapError(fmt.Errorf("%w: a column has no name; name it, or select only the other columns", ErrUnsupported))
 		case ambiguous[name]:
 			return nil, f.WrapError(fmt.Errorf("column %q: %w: duplicate column name", name, ErrUnsupported))
 		case chosen[name]:

@@ -38,6 +38,22 @@ type flatColumn struct {
 	numItemCodes int64 // if the rows are lists of text that are hashed, the number of codes; otherwise 0
 }
 
+// nameColumns returns schema with a name for each top-level field that lacks one. See ipcfile.File.NameColumns.
+func nameColumns(schema *arrow.Schema, hints *ipcfile.File) *arrow.Schema {
+	if schema == nil || !schema.HasField("") {
+		return schema
+	}
+	fields := schema.Fields()
+	var written []string
+	for _, field := range fields {
+		written = append(written, field.Name)
+	}
+	for i, name := range hints.NameColumns(written) {
+		fields[i].Name = name
+	}
+	return arrow.NewSchema(fields, new(schema.Metadata()))
+}
+
 // flatten returns the output columns for schema, expanding structs into one column per field unless n.Whole keeps
 // them intact. hints provides the schema's metadata, such as class names.
 func (n *File) flatten(schema *arrow.Schema, hints *ipcfile.File) (columns []flatColumn, err error) {

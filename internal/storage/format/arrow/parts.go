@@ -41,7 +41,8 @@ func (n *File) Parts(ctx context.Context, schema *arrow.Schema, hints *ipcfile.F
 	if schema.NumFields() == 0 && !slices.ContainsFunc(n.Rows, func(rows int) bool { return rows != 0 }) {
 		return nil, nil // pandas writes such a file for an empty DataFrame
 	}
-	schema = n.reshapeTensors(ctx, schema, hints)
+	n.OriginalSchema = nameColumns(n.OriginalSchema, hints)
+	schema = n.reshapeTensors(ctx, nameColumns(schema, hints), hints)
 	if n.columns, err = n.flatten(schema, hints); err != nil {
 		return nil, n.Err(err)
 	}

@@ -41,6 +41,7 @@ func ReadWhole(name string, in io.Reader, rows int, use func([]format.Column, []
 	}
 	schema, err := Schema(message)
 	if err == nil {
+		schema = nameColumns(schema, hints)
 		n.columns, err = n.flatten(schema, hints)
 	}
 	if err != nil {

@@ -97,6 +97,7 @@ func KeepWhole(file *ipcfile.File, w ipcfile.Whole, isShardFile, imageNames bool
 		if err != nil { // see ipcfile.WithOldTypes
 			return fmt.Errorf("%w: %v", ipcfile.ErrEncoding, err)
 		}
+		schema = nameColumns(schema, file)
 		keys, err := findRowKeys(file, schema, w, imageNames)
 		if err != nil {
 			return err

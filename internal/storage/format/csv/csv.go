@@ -24,7 +24,7 @@ import (
 const Version = 0 + text.Version
 
 // ChecksVersion is the format.Format.ChecksVersion of this package's formats.
-const ChecksVersion = 2
+const ChecksVersion = 3
 
 // These extensions identify a CSV file regardless of its contents. If Format referred to a variable instead, it would
 // be initialized at startup, and every program would link this package's reader.

@@ -23,7 +23,7 @@
 //     separator. All spaces are kept if an option names a column with its spaces.
 //
 // Blank lines are skipped, and so are rows of only separators, with a warning. Columns without a name are
-// f0, f1 and so on, and are left out if they are empty. A repeated name a becomes a.1.
+// f0, f1 and so on, and are left out if they are empty. A repeated name a becomes a.1. See package colnames.
 //
 // A "doubt" is an error that names the setting which says what is meant. There are doubts about files that may not be
 // tables (doubts.go), unusual separators (separators.go), stray quotes (quoting.go), further header rows

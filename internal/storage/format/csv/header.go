@@ -12,6 +12,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/shardfeed/shardfeed/internal/base/lazy"
+	"github.com/shardfeed/shardfeed/internal/storage/colnames"
 	"github.com/shardfeed/shardfeed/internal/storage/format"
 	"github.com/shardfeed/shardfeed/internal/storage/format/text"
 )
@@ -263,18 +264,16 @@ func (t *rowReader) readHeader(ctx context.Context) error {
 		t.rememberHeader(text, s.fields)
 	}
 	t.hasIndexColumn = header && len(s.fields) > 1 && (len(s.fields[0]) == 0 || string(s.fields[0]) == "Unnamed: 0")
-	seen, repeats := map[string]bool{}, map[string]int{}
+	written := make([]string, len(s.fields)) // the names in the file
 	for i, field := range s.fields {
-		name := string(field)
-		t.isUnnamed = append(t.isUnnamed, name == "" && (header || i == len(s.fields)-1))
-		if !header || name == "" {
-			name = fmt.Sprintf("f%d", i)
+		t.isUnnamed = append(t.isUnnamed, len(field) == 0 && (header || i == len(s.fields)-1))
+		if header {
+			written[i] = string(field)
 		}
-		for seen[name] { // make duplicate names unique, as pandas does
-			repeats[string(field)]++
-			name = fmt.Sprintf("%s.%d", field, repeats[string(field)])
-		}
-		seen[name], t.names = true, append(t.names, name)
+	}
+	t.names = colnames.Distinct(written)
+	if err := t.noteChangedNames(ctx, written); err != nil {
+		return err
 	}
 	return t.applyCardNames()
 }

@@ -2,7 +2,9 @@ package csv
 
 import (
 	"bytes"
+	"cmp"
 	"context"
+	"fmt"
 	"slices"
 	"strings"
 
@@ -49,12 +51,34 @@ func SeparatorRevision(settings map[string]string) int {
 	return 0
 }
 
-// noteCorrection records that v0.12.0 found another number of rows in the file. It fails if an index has that number.
+// noteCorrection records that v0.12.0 read other rows or columns from the file. It fails if an index of that release
+// describes them.
 func (t *rowReader) noteCorrection(ctx context.Context, reason string) error {
 	if t.csv.set.trustsIndex {
-		return t.File.Err(fault.Optionf("the index has the wrong number of rows, because %s; build the index again", reason))
+		return t.File.Err(fault.Optionf("the index does not match the file, because %s; build the index again", reason))
 	}
 	format.NoteCorrection(ctx, reason)
+	return nil
+}
+
+// noteChangedNames records a correction if v0.12.0 gave a wanted name to another column. That release chose names from
+// left to right, so a generated name could displace one that the header has. written lists the header's names.
+func (t *rowReader) noteChangedNames(ctx context.Context, written []string) error {
+	if t.opts.cardNames != nil || slices.Equal(written, t.names) {
+		return nil
+	}
+	seen, repeats := map[string]bool{}, map[string]int{}
+	for i, name := range written {
+		old := cmp.Or(name, fmt.Sprintf("f%d", i))
+		for seen[old] {
+			repeats[name]++
+			old = fmt.Sprintf("%s.%d", name, repeats[name])
+		}
+		seen[old] = true
+		if old != t.names[i] && t.csv.set.wanted.Has(old) {
+			return t.noteCorrection(ctx, fmt.Sprintf("the name %q now selects the CSV column that has it in the header", old))
+		}
+	}
 	return nil
 }
 
