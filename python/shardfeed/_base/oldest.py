@@ -8,8 +8,8 @@ import sys
 # Keyed by import name. docs/start/install.md lists these versions, and .ci/stack tests them.
 OLDEST: dict[str, tuple[int, int]] = {
     "numpy": (2, 3),
-    "torch": (2, 9),
-    "torchvision": (0, 24),
+    "torch": (2, 10),
+    "torchvision": (0, 25),
     "PIL": (11, 3),
     "lightning": (2, 5),
     "accelerate": (1, 10),

@@ -152,6 +152,11 @@ class PendingTensor(torch.Tensor):
     size = _fast_method("size", lambda view: view.shape)
     stride = _fast_method("stride", lambda view: view.strides)
 
+    def is_contiguous(self, *args: Any, **kwargs: Any) -> Any:
+        # Through the hooks, PyTorch 2.10 leaks a reference to the class, which would look like an untracked tensor.
+        with without_subclass_hooks():
+            return _Tensor.is_contiguous(self, *args, **kwargs)
+
     @property
     def __class__(self) -> Any:
         return self._shardfeed_ordinary

@@ -25,6 +25,7 @@ from shardfeed._imaging.interception import thread
 
 HAS_BACKENDS = hasattr(transformers, "CLIPImageProcessorPil")
 ON_ARRAYS = "Pil" if HAS_BACKENDS else ""  # the class name suffix of the NumPy-based processors
+ON_TENSORS = "" if HAS_BACKENDS else "Fast"
 BACKENDS = ["", "Pil"] if HAS_BACKENDS else [""]
 MODELS = [
     "Beit",
@@ -220,7 +221,7 @@ def test_self_check_leaves_user_tensors_pending():
 
 
 def test_pending_tensor_input_does_not_pause_deferring():
-    processor = make_clip_processor("")
+    processor = make_clip_processor(ON_TENSORS)
     handlers._is_pillow_class.cache_clear()
     stats = compare_loaders(
         lambda: Rows(

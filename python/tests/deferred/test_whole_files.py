@@ -105,7 +105,7 @@ def test_reading_only_headers_reads_no_extra_bytes(path):
 
 
 def test_reading_only_the_first_frame_reads_no_extra_bytes(tmp_path):
-    path = write_image(tmp_path / "frames.tiff", side=200, frames=4)
+    path = write_image(tmp_path / "frames.tiff", side=200, frames=16)  # Pillow 11 reads 3 buffers of 128 KiB
     assert max(load(lambda _: bytes_read_by_open(path))) <= bytes_read_by_open(path)
 
 
