@@ -479,6 +479,10 @@ class Loader:
                 if given is None:
                     advice.check_packed_batch(reader, batch)
                 self._note_step(step, active, claim)
+                feed = reader.feed
+                if feed is not None and feed.blocked_seconds:
+                    times.record_wait_for_reader(feed.blocked_seconds)
+                    feed.blocked_seconds = 0.0
                 given = times.record_delivery(asked, is_first=given is None)
                 if shows_stats and times.batches == 1:
                     times.schedule_reports(self, name, reader.place.rank, partial(status.collect_stats, reader, self._runner, times))

@@ -33,7 +33,7 @@ if TYPE_CHECKING:
 STAGES = "download", "decode", "gather", "user_code"
 
 _FEW_BATCHES = 3  # the minimum number of batches for diagnosing a cause
-_MEASURED_IN_GO = "workers", "prefetch", "blocked", "shortfall", "fetch", "computing"  # fields of a Report
+_MEASURED_IN_GO = "workers", "prefetch", "shortfall", "fetch", "computing"  # fields of a Report
 
 
 class Diagnosis:
@@ -46,21 +46,26 @@ class Diagnosis:
         self._times = times
         self._setup = setup
         self._go_stats = go_stats
-        self.report = _python_report(times, stall)
+        recent, gaps_share = _recent_steps_and_gaps(times, stall)
+        self.report = _python_report(times, stall, recent, gaps_share)
         if go_stats is None:
             self.stage_seconds = _dataloader_stage_seconds(times)
         else:
-            self.report = self._merge_go_stats(self.report, go_stats)
+            self.report = self._merge_go_stats(self.report, recent, go_stats)
             self.stage_seconds = _loader_stage_seconds(times, go_stats)
         self._estimate_unmeasured(stall)
 
-    def _merge_go_stats(self, report: Report, go_stats: Json) -> Report:
+    def _merge_go_stats(self, report: Report, recent: StepTimes, go_stats: Json) -> Report:
         """Return a copy of `report`, updated with the timings measured by the Go reader process."""
         times = self._times
         seconds_to_open_data = go_stats["opening"]
         report = replace(report, start=report.start + seconds_to_open_data, batch_rows=go_stats.get("batch_rows", 0))
         if not times.runs_code:  # Go builds the batches
             report = replace(report, **{name: go_stats[name] for name in _MEASURED_IN_GO})
+            # On a busy machine, Go mistakes its own waits for a core for training time, and underestimates the
+            # shortfall. No prefetching can hide the time by which loading exceeds the actual training time.
+            load_time = recent.steps * report.fetch / max(1, report.workers)
+            report.shortfall = max(report.shortfall, min(1, recent.share(load_time - recent.work)))
         go_seconds = sum(go_stats[name] for name in STAGES)
         python_seconds = times.user + times.collated
         if self._setup.streams and go_seconds > python_seconds:
@@ -119,11 +124,13 @@ class Diagnosis:
         return "store the images as plain JPEG files, which can be decoded natively" if has_unsupported_file else ""
 
 
-def _python_report(times: Times, ongoing_stall: StepTimes) -> Report:
-    """Build a performance report from the timings measured in Python, including any data stall still in progress."""
+def _python_report(times: Times, ongoing_stall: StepTimes, recent: StepTimes, gaps_share: float) -> Report:
+    """Build a performance report from the timings measured in Python, including any data stall still in progress.
+
+    recent and gaps_share are the results of _recent_steps_and_gaps.
+    """
     pacer, read_ahead = times.pacer, times.read_ahead
     meter = pacer.meter
-    recent, gaps_share = _recent_steps_and_gaps(times, ongoing_stall)
     # If the gaps take 20% of the time, and the sampler runs for half of each gap, it accounts for another 10%.
     sampling_in_gaps = gaps_share * meter.gaps.sampling / (meter.gaps.wait or 1)
     has_little_data = times.batches < _FEW_BATCHES and not ongoing_stall.wait

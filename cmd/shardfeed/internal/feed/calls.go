@@ -231,6 +231,6 @@ func (s *server) stats() ([]byte, error) {
 		"download": all.Download.Seconds(), "decode": all.Decode.Seconds(), "gather": all.Gather.Seconds(), "user_code": transforms.Seconds(),
 		"opening": all.Wait.Seconds(), "for_images": all.ImageAdvice(),
 		"workers": pace.Workers, "prefetch": pace.Prefetch + s.table.MaxAhead, "batch_rows": s.reads.meanSamples(),
-		"blocked": pace.Wait, "shortfall": pace.Shortfall, "fetch": pace.Fetch.Seconds(), "computing": pace.Computing,
+		"shortfall": pace.Shortfall, "fetch": pace.Fetch.Seconds(), "computing": pace.Computing,
 	})
 }
