@@ -316,6 +316,7 @@ class Loader:
     def __iter__(self) -> Iterator[Any]:
         _frameworks.install()  # Lightning calls this before it shards, also on a Loader from a pickle
         gpu = current_gpu()
+        self._reader.iterators_created += 1
         loop = ClosableIterator(self._followed_pass(gpu) if self._count is None else self._counted_pass(self._count, gpu), self._reader.lifetime)
         self._position.save_check.note_iterator(loop)
         return loop

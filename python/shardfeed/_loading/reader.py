@@ -68,6 +68,7 @@ class Reader:
     _only_epoch: int | None = None  # the epoch that the run is limited to: see enter_epoch
     _resumed_batches = 0  # the batches of that epoch that a loaded state has read
     _bookmarks: Bookmarks | None = None  # None unless the data has Streams
+    iterators_created = 0  # counts the calls of iter(loader)
     _is_new = True  # true until the current process begins an iteration over Streams
     # Without workers, a LocalJobRunner runs the Stream transforms in this process, one per reader process. This list
     # keeps them alive, since feed.in_loop is only a weak reference.
@@ -279,7 +280,9 @@ class Reader:
             take = partial(self._next_stream_batch, feed, self._bookmarks, epoch, itertools.count(skip))
         order = self.table["order"]  # load_state_dict may change the order during the loop
         # Transforms in this process may change during the iteration, and then need a new snapshot at its end.
-        needs_snapshot = feed.in_loop() is not None
+        runs_transforms = feed.in_loop() is not None
+        is_changing = False
+        iterators_created, number = self.iterators_created, skip
         try:
             for number in range(skip, end):
                 batch = make_batch(*take(queue))
@@ -297,8 +300,8 @@ class Reader:
                     batch._origins,
                     batch.dropped,
                 )
-                if needs_snapshot and number == end - 1:  # the program may close this generator much later
-                    needs_snapshot = self._must_reload_transforms()
+                if runs_transforms and number in (skip + 1, end - 1):  # looking at every step would be too slow
+                    is_changing = self._must_reload_transforms()
                 yield new_tuple(Step, fields), batch  # faster than Step(*fields)
                 del batch  # lets the batch buffer be reused
             # The epoch is complete. Its queue is already reading the next one, unless the process or order has changed.
@@ -310,6 +313,9 @@ class Reader:
             if queue is not None:
                 feed.end(queue)
             # A transform in this process has seen the changes made during the iteration, and may have made them itself.
+            # But if this generator has outlived its loop, a change may be meant for the next iteration.
+            may_have_outlived_loop = number == end - 1 or self.iterators_created > iterators_created
+            needs_snapshot = runs_transforms and (is_changing or not may_have_outlived_loop)
             if needs_snapshot and self.feed is feed and feed.alive():
                 self._watch_transforms()
 

@@ -198,22 +198,25 @@ def test_transform_that_only_changes_itself_keeps_the_reader_process(corpus, kin
     assert loader._feed.process is process
 
 
-def test_change_applies_if_previous_iterator_was_not_exhausted(corpus):
+@pytest.mark.parametrize("limit", [10, 3, 1])
+def test_change_applies_if_previous_iterator_was_not_exhausted(corpus, limit):
     transform = Tag(0)
     loader = make_loader(corpus, transform, num_workers=0, allow_changes=True)
     with pytest.warns(UserWarning, match="produces different rows"):
         for transform.tag in range(3):
             iterator = iter(loader)  # this closes the previous one
-            assert column(islice(iterator, len(loader)), "tag") == [transform.tag] * 40
+            assert column(islice(iterator, limit), "tag") == [transform.tag] * 4 * limit
 
 
 @pytest.mark.parametrize("limit", [None, 10, 4])
-def test_without_workers_training_loop_may_change_global_at_each_step(corpus, monkeypatch, limit):
+@pytest.mark.parametrize("keeps_iterator", [False, True])
+def test_without_workers_training_loop_may_change_global_at_each_step(corpus, monkeypatch, limit, keeps_iterator):
     monkeypatch.setitem(globals(), "FACTOR", 0)
     loader, unchanged = (make_loader(corpus, each, num_workers=0) for each in (tag_with_global, Tag(0)))
     for _ in range(3):
         ids = []
-        for batch in islice(loader, limit):
+        batches = iter(loader) if keeps_iterator else loader
+        for batch in islice(batches, limit):
             globals()["FACTOR"] += 1
             ids += batch["id"].tolist()
         assert ids == column(islice(unchanged, limit), "id")
