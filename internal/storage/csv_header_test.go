@@ -119,6 +119,7 @@ func TestGeneratedNamesDoNotDisplaceTheHeader(t *testing.T) {
 		{",f0,f1", "f0", 20, true}, // pandas writes its index without a name
 		{",f0,f1", "f0.1", 10, true},
 		{"a,a,a.1", "a.1", 30, true},
+		{",f0,f1", "f1", 30, false},
 		{",a,a", "f0", 10, false},
 		{",a,a", "a.1", 30, false},
 	} {

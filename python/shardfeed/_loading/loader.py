@@ -316,7 +316,6 @@ class Loader:
     def __iter__(self) -> Iterator[Any]:
         _frameworks.install()  # Lightning calls this before it shards, also on a Loader from a pickle
         gpu = current_gpu()
-        self._reader.iterators_created += 1
         loop = ClosableIterator(self._followed_pass(gpu) if self._count is None else self._counted_pass(self._count, gpu), self._reader.lifetime)
         self._position.save_check.note_iterator(loop)
         return loop
@@ -480,10 +479,6 @@ class Loader:
                 if given is None:
                     advice.check_packed_batch(reader, batch)
                 self._note_step(step, active, claim)
-                feed = reader.feed
-                if feed is not None and feed.blocked_seconds:
-                    times.record_wait_for_reader(feed.blocked_seconds)
-                    feed.blocked_seconds = 0.0
                 given = times.record_delivery(asked, is_first=given is None)
                 if shows_stats and times.batches == 1:
                     times.schedule_reports(self, name, reader.place.rank, partial(status.collect_stats, reader, self._runner, times))

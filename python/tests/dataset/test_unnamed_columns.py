@@ -37,6 +37,11 @@ def test_unnamed_index_is_read_as_in_csv(tmp_path, converter, feature, index):
     assert first_batch(Dataset(path, columns=["y"], matrices={"x": None})) == {"y": [20, 21], "x": [[10], [11]]}
 
 
+def test_unnamed_struct_in_memory_mapped_file(tmp_path):
+    feather.write_feather(pa.table({"a": [1], "": [{"p": 2}]}), tmp_path / "a.arrow", "uncompressed")
+    assert Dataset(tmp_path / "a.arrow")[0] == {"a": 1, "f1": {"p": 2}}
+
+
 @pytest.mark.parametrize("name", ["a.arrow", "a.parquet"])
 def test_unnamed_column_keeps_its_type_and_is_no_index_in_the_middle(tmp_path, name):
     table = pa.table({"a": [1, 2], "": pa.array([[3, 4], [5, 6]], pa.list_(pa.int64(), 2))})

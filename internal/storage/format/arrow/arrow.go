@@ -43,7 +43,7 @@ import (
 const Version = 0
 
 // ChecksVersion is the format.Format.ChecksVersion of all formats that read their columns with this package.
-const ChecksVersion = 2
+const ChecksVersion = 3
 
 // Format is Arrow's IPC format. Each file is a part.
 var Format = &format.Format{

@@ -76,7 +76,7 @@ func (t *rowReader) noteChangedNames(ctx context.Context, written []string) erro
 		}
 		seen[old] = true
 		if old != t.names[i] && t.csv.set.wanted.Has(old) {
-			return t.noteCorrection(ctx, fmt.Sprintf("the name %q now selects the CSV column that has it in the header", old))
+			return t.noteCorrection(ctx, fmt.Sprintf("a CSV column that was called %q is now called %q", old, t.names[i]))
 		}
 	}
 	return nil
