@@ -79,7 +79,7 @@ class Feed:
         self.broken = False
         self._calls: Optional[Calls] = None
         self.checked = time.monotonic()
-        self.blocked_seconds = 0.0  # the time spent waiting for messages, which the Loader collects for its statistics
+        self.on_wait: Callable[[float], None] = lambda seconds: None  # is told of each wait for a message
         self.timeout = timeout
         self.table: Dict[str, Any] = {}
         self.workers: Any = None  # that run the transforms of Streams, and end with the process
@@ -335,7 +335,7 @@ class Feed:
                 began = time.perf_counter()
                 self.meanwhile(self.socket)
                 self.received.read()
-                self.blocked_seconds += time.perf_counter() - began
+                self.on_wait(time.perf_counter() - began)
         except (EOFError, ConnectionResetError):
             raise self._died() from None
         except socket.timeout:

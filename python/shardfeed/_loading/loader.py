@@ -576,6 +576,8 @@ class Loader:
         lookahead = Lookahead(steps, (self._runner or reader).has_batch)
         if steps is not None and self._mover is not None:
             steps = lookahead
+        if self._runner is None:
+            reader.record_waits_in(self._times)
         if self._runner is not None:
             batches = self._runner.batches(reader, seed_epoch, steps or reader.steps(epoch, skip, reads_ahead), self._times)
         elif steps is not None:

@@ -63,6 +63,8 @@ def batches(parts: LoaderParts, start: int, count: int | None) -> ClosableIterat
     sharding = None if sampler is None else sharding_check(reader, sampler, times, is_numbered=True)
 
     def read(start: int, count: int | None) -> Generator[Any]:
+        if runner is None:
+            reader.record_waits_in(times)
         if sampler is not None and changes.samplers is not None:
             steps = times.time_sampler(_custom_sampler_steps(reader, sampler, changes.samplers, start, count, lengths))
             raw = reader.read_batches(steps) if runner is None else runner.batches(reader, 0, steps, times)

@@ -39,6 +39,7 @@ from .._options.request import Request
 from .._random.seeds import ThreadWarning
 from .._running.lifetime import Lifetime
 from .._running.ranks import Ranks, local_ranks, ranks_sharing_cores
+from .._running.stats import Times
 from .._transforms.state_checks.epochs import MissedChange, StaleCopyDetector
 from .._transforms.streams.stream_worker import TransformSpec
 from .._workers.outputs.errors import Failure
@@ -52,6 +53,7 @@ from .transforming import LocalJobRunner, WorkerJobRunner
 if TYPE_CHECKING:
     from numpy.typing import NDArray
 
+_CHECK_INTERVAL = 16  # steps between checks of a transform, each of which takes about 0.2 ms with a tokenizer
 _NO_END = 2**62  # an end epoch that is never reached
 
 
@@ -68,7 +70,6 @@ class Reader:
     _only_epoch: int | None = None  # the epoch that the run is limited to: see enter_epoch
     _resumed_batches = 0  # the batches of that epoch that a loaded state has read
     _bookmarks: Bookmarks | None = None  # None unless the data has Streams
-    iterators_created = 0  # counts the calls of iter(loader)
     _is_new = True  # true until the current process begins an iteration over Streams
     # Without workers, a LocalJobRunner runs the Stream transforms in this process, one per reader process. This list
     # keeps them alive, since feed.in_loop is only a weak reference.
@@ -279,10 +280,10 @@ class Reader:
         if self._bookmarks is not None:  # the data is a Stream
             take = partial(self._next_stream_batch, feed, self._bookmarks, epoch, itertools.count(skip))
         order = self.table["order"]  # load_state_dict may change the order during the loop
-        # Transforms in this process may change during the iteration, and then need a new snapshot at its end.
-        runs_transforms = feed.in_loop() is not None
-        is_changing = False
-        iterators_created, number = self.iterators_created, skip
+        # Transforms in this process see the changes that the training loop makes to them. Such changes must be noticed
+        # while the loop runs, because the program may close this generator only after a change for the next iteration.
+        may_change = feed.in_loop() is not None
+        has_changed = False
         try:
             for number in range(skip, end):
                 batch = make_batch(*take(queue))
@@ -300,8 +301,8 @@ class Reader:
                     batch._origins,
                     batch.dropped,
                 )
-                if runs_transforms and number in (skip + 1, end - 1):  # looking at every step would be too slow
-                    is_changing = self._must_reload_transforms()
+                if may_change and not has_changed and _is_check_due(number - skip, end - skip):
+                    has_changed = self._must_reload_transforms()
                 yield new_tuple(Step, fields), batch  # faster than Step(*fields)
                 del batch  # lets the batch buffer be reused
             # The epoch is complete. Its queue is already reading the next one, unless the process or order has changed.
@@ -312,11 +313,7 @@ class Reader:
         finally:
             if queue is not None:
                 feed.end(queue)
-            # A transform in this process has seen the changes made during the iteration, and may have made them itself.
-            # But if this generator has outlived its loop, a change may be meant for the next iteration.
-            may_have_outlived_loop = number == end - 1 or self.iterators_created > iterators_created
-            needs_snapshot = runs_transforms and (is_changing or not may_have_outlived_loop)
-            if needs_snapshot and self.feed is feed and feed.alive():
+            if has_changed and self.feed is feed and feed.alive():
                 self._watch_transforms()
 
     def _take_prefetched_queue(self, feed: Feed, epoch: int, first_batch: int) -> BatchQueue | None:
@@ -336,6 +333,13 @@ class Reader:
             queue, _ = self._ahead
             self.feed.end(queue)
         self._ahead = None
+
+    def record_waits_in(self, times: Times) -> None:
+        """Record in `times` how long this process waits for the current reader process. Call it for each iteration.
+
+        Don't call it if Python builds the batches, because the number of its workers depends on the recorded waits.
+        """
+        self.ensure_ready().on_wait = times.record_wait_for_reader
 
     def has_batch(self) -> bool:
         """Report whether the next batch is ready."""
@@ -563,6 +567,11 @@ def _stop_process(feed: Feed) -> None:
     if feed.workers is not None:
         feed.workers.abort()
     feed.close()
+
+
+def _is_check_due(step: int, steps: int) -> bool:
+    """Report whether to look for changes to a Stream's transform at `step` of an iteration with `steps` batches."""
+    return step < _CHECK_INTERVAL or step % _CHECK_INTERVAL == 0 or step == steps - 1
 
 
 def _identity(array: object) -> object:

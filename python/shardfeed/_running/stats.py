@@ -163,9 +163,8 @@ class Times:
         return now
 
     def record_wait_for_reader(self, seconds: float) -> None:
-        """Record that `seconds` of the current wait were spent waiting for the reader process."""
-        if not self.runs_code:  # otherwise, only waits for the workers may count, since they decide how many to add
-            self.pacer.latest.blocked += seconds
+        """Record that `seconds` of the current wait were spent waiting for a batch that Go builds."""
+        self.pacer.latest.blocked += seconds
 
     def record_delivery(self, requested_at: float, is_first: bool) -> float:
         """Record that the training loop receives the batch that it requested, and return the current time."""

@@ -222,6 +222,17 @@ def test_advice_for_wide_rows(tmp_path):
     assert_advice(Loader(tmp_path / "wide", 16, num_workers=1), "read fewer columns in larger batches")
 
 
+@pytest.mark.parametrize("sampler", [None, range(64)])
+@pytest.mark.parametrize("read", [iter, lambda loader: loader.batches(0, 8)])
+def test_waits_for_the_reader_process_are_measured(tmp_path, read, sampler):
+    shardfeed.write(tmp_path / "wide", {"x": numpy.zeros((64, 1 << 19), "uint8")})
+    with Loader(tmp_path / "wide", 8, sampler=sampler, num_workers=1) as loader:
+        list(read(loader))
+        pacer = loader._times.pacer
+        steps = pacer.meter.start + pacer.meter.others + pacer.latest
+        assert 0 < steps.blocked <= steps.wait
+
+
 def test_advice_for_files_that_are_slow_to_parse(tmp_path):
     (tmp_path / "a.jsonl").write_text('{"id": 1, "score": 0.12345}\n' * 50_000)
     assert_advice(Loader(Stream(tmp_path, length=200_000), 5000), "run shardfeed convert once")

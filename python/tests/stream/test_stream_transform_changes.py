@@ -208,6 +208,31 @@ def test_change_applies_if_previous_iterator_was_not_exhausted(corpus, limit):
             assert column(islice(iterator, limit), "tag") == [transform.tag] * 4 * limit
 
 
+def test_change_applies_if_previous_iterator_is_closed_later(corpus):
+    transform = Tag(0)
+    loader = make_loader(corpus, transform, num_workers=0, allow_changes=True)
+    with pytest.warns(UserWarning, match="no read position was saved"):
+        for transform.tag in range(3):
+            iterator = loader.epoch(transform.tag)
+            assert column(islice(iterator, 3), "tag") == [transform.tag] * 12
+        transform.tag = 3
+        del iterator
+        assert column(islice(loader.epoch(3), 3), "tag") == [3] * 12
+
+
+@pytest.mark.parametrize("steps, changed_at", [(8, 5), (40, 25), (45, 40)])
+def test_without_workers_training_loop_may_change_transform_once(corpus, steps, changed_at):
+    transform = Tag(0)
+    with Loader(Stream(corpus, transform, 45, lanes=2, window=50), 1, as_="numpy", num_workers=0) as loader:
+        processes = set()
+        for _ in range(3):
+            iterator = iter(loader)
+            for step, _ in enumerate(islice(iterator, steps)):
+                transform.tag += step == changed_at
+            processes.add(loader._feed.process)
+        assert transform.tag == 3 and len(processes) == 1
+
+
 @pytest.mark.parametrize("limit", [None, 10, 4])
 @pytest.mark.parametrize("keeps_iterator", [False, True])
 def test_without_workers_training_loop_may_change_global_at_each_step(corpus, monkeypatch, limit, keeps_iterator):
