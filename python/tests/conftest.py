@@ -15,14 +15,13 @@ if os.environ.get("SHARDFEED_PORTABLE") == "1" and sys.platform == "linux":
 
 from launcher import Launcher
 from shardfeed import _command
-from shardfeed._base import system as _system
 
 os.environ["NO_ALBUMENTATIONS_UPDATE"] = "1"  # or its import asks the network
 if os.environ.get("CI"):  # a missing library fails instead of skipping its tests
     pytest.importorskip = lambda name, *args, **options: importlib.import_module(name)
 
-if _system.default_start_method() != "fork":  # no other method can give the lambdas of most tests to workers
-    multiprocessing.set_start_method(os.environ.get("SHARDFEED_TEST_START", "fork"))
+# No other method can give the lambdas of most tests to workers.
+multiprocessing.set_start_method(os.environ.get("SHARDFEED_TEST_START", "fork"))
 
 # The ranks that tests start in this process and in its forks listen on loopback only.
 importlib.import_module("loopback.sitecustomize")

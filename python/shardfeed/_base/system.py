@@ -70,11 +70,6 @@ def replace_process(program: str, argv: list[str]) -> NoReturn:
     sys.exit(status - 2**32 if status >= 2**31 else status)  # older Pythons accept only a signed 32-bit status
 
 
-def default_start_method() -> str:
-    """Return the multiprocessing start method to use if the program hasn't chosen one."""
-    return multiprocessing.get_all_start_methods()[0] if is_linux() else "spawn"
-
-
 def spawn_by_default() -> None:
     """Make spawn the default start method on the portable path, as on macOS. The program can still override it.
 

@@ -5,9 +5,9 @@ from __future__ import annotations
 import multiprocessing
 import pickle
 from collections.abc import Callable
-from typing import Literal, NamedTuple
+from typing import NamedTuple
 
-from .._base.system import default_start_method, is_linux, spawn_by_default
+from .._base.system import is_linux, spawn_by_default
 from .._base.warning import warn
 from .._workers.pool import Connect, Pool
 from .._workers.processes import main_module
@@ -32,35 +32,21 @@ class Workers(NamedTuple):
         """Start `count` workers in a Pool from new_pool. spec is their code, and connect links each to the Go reader.
 
         Start methods other than fork fail if the code cannot be pickled, or the main module cannot be imported again.
-        The first of these rules that applies then decides what happens:
-
-        1. If the method is forkserver only because that is Python's default, use fork instead.
-        2. If the user passed num_workers or multiprocessing_context, raise TypeError.
-        3. Otherwise, warn and return None, so that the code runs in the main process.
+        That raises TypeError if the user passed num_workers or multiprocessing_context. Otherwise, this method warns
+        and returns None, so that the code runs in the main process.
         """
-        spawn_by_default()  # outside Linux, makes spawn the default method
-        default = default_start_method()
-        method = self.method or multiprocessing.get_start_method(allow_none=True) or default
-        on_failure = self._failure_policy(method, default)
+        method = self.method or _default_method()
+        has_fallback = not self.count and not self.method
         try:
-            if self._should_check_main_module(method, has_fallback=on_failure != "raise"):
+            if self._should_check_main_module(method, has_fallback):
                 if obstacle := main_module.unmet_requirement():
                     raise TypeError(f"Cannot start worker processes. The {method} start method requires {obstacle}.")
             return _start_pool(spec, count, connect, method, new_pool())
         except TypeError as error:
-            if on_failure == "use fork":
-                return _start_pool(spec, count, connect, "fork", new_pool())
-            if on_failure == "raise":
+            if not has_fallback:
                 raise
             warn(f"The Loader could not start workers, and will run your code in the main process. {error}")
         return None
-
-    def _failure_policy(self, method: str, default_method: str) -> Literal["use fork", "raise", "warn"]:
-        """Decide what to do if workers cannot be started with the given multiprocessing start method."""
-        # Python 3.14 changed the default from fork to forkserver. Programs that rely on fork should keep working.
-        if self.method is None and method == default_method == "forkserver":
-            return "use fork"
-        return "raise" if self.count or self.method else "warn"
 
     def _should_check_main_module(self, method: str, has_fallback: bool) -> bool:
         """Report whether to check in advance that the workers can import the main module."""
@@ -71,6 +57,19 @@ class Workers(NamedTuple):
         # Without a fallback, a check only gives a clearer error. That matters most where the user has not
         # chosen the method: a program that works with fork on Linux gets spawn on other systems.
         return self.method is None and not is_linux()
+
+
+def _default_method() -> str:
+    """Return the start method to use without multiprocessing_context: the program's, but fork instead of forkserver.
+
+    Workers of forkserver, Python's default on Linux, would silently miss the global variables that the program has set
+    since its import. Python doesn't record whether the program chose that method, or only used the default.
+    """
+    spawn_by_default()  # outside Linux, makes spawn the default method
+    method = multiprocessing.get_start_method(allow_none=True)
+    if not is_linux():
+        return method or "spawn"
+    return "spawn" if method == "spawn" else "fork"
 
 
 def _start_pool(spec: WorkerSpec, count: int, connect: Connect, method: str, pool: Pool) -> Pool:

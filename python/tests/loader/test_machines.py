@@ -136,9 +136,8 @@ def test_sigterm_ends_job_only_if_no_handler_is_installed(tmp_path):
         assert select.select([python.stdout], [], [], 60)[0] and python.stdout.read() == b""
 
 
-PYTHON_3_14 = """
+STARTER = """
 import multiprocessing, os, sys, warnings
-multiprocessing.get_all_start_methods = lambda: ["forkserver", "fork", "spawn"]
 multiprocessing.set_start_method("forkserver", force=True)  # as any use of the default does
 import shardfeed
 
@@ -162,11 +161,11 @@ print(starter(num_workers=None))
 """
 GUARDED = """
 if __name__ == "__main__":
-    print(starter(), starter(lambda rows: os.getppid()))
+    print(starter(), starter(multiprocessing_context="forkserver"))
 """
 WITHOUT_MAIN = """
 import operator
-print(starter(operator.itemgetter(0)))
+print(starter(operator.itemgetter(0), multiprocessing_context="forkserver"))
 try:
     starter(multiprocessing_context="forkserver")
 except TypeError as error:
@@ -179,25 +178,51 @@ except TypeError as error:
     [
         (
             "-c",
-            UNGUARDED + 'multiprocessing.set_start_method("forkserver", force=True)' + WITHOUT_MAIN,
+            UNGUARDED + WITHOUT_MAIN,
             "fork none server True",
         ),
         ("-", UNGUARDED, "fork none"),
         ("file", UNGUARDED, "fork none"),
-        ("file", GUARDED, "imported server fork"),
+        ("file", GUARDED, "imported fork server"),
     ],
     ids=["-c", "stdin", "unguarded", "guarded"],
 )
 def test_start_method_when_forkserver_is_the_default(tmp_path, how, code, want):
-    code = PYTHON_3_14 + code
+    code = STARTER + code
     (tmp_path / "main.py").write_text(code)
     arguments = {"-c": ["-c", code], "-": ["-"], "file": [tmp_path / "main.py"]}[how]
     printed = subprocess.check_output([sys.executable, *arguments], input=code, text=True)
     assert printed.split() == ["imported", *want.split()]
 
 
+SETS_GLOBAL = """
+import multiprocessing, sys
+import shardfeed
+
+SCALE = 1
+
+def scale(row):
+    return {"x": row["x"] * SCALE}
+
+if __name__ == "__main__":
+    if sys.argv[1] == "lock":
+        multiprocessing.Lock()  # this selects the default start method, as a progress bar of tqdm does
+    loader = shardfeed.Loader([{"x": 1}], transform=scale, as_="numpy", num_workers=1)
+    for SCALE in 2, 3:
+        print(*[batch["x"][0] for batch in loader])
+    shardfeed.write("shards", [{"x": 1}] * 1000, transform=scale, num_workers=2)
+    print(shardfeed.Dataset("shards")[999]["x"])
+"""
+
+
+@pytest.mark.parametrize("first", ["lock", "nothing"])
+def test_workers_see_globals_that_are_set_under_the_main_guard(tmp_path, first):
+    (tmp_path / "main.py").write_text(SETS_GLOBAL)
+    assert subprocess.check_output([sys.executable, "main.py", first], cwd=tmp_path).split() == [b"2", b"3", b"3"]
+
+
 def test_error_suggests_adding_a_main_guard(tmp_path):
-    (tmp_path / "main.py").write_text(PYTHON_3_14 + 'starter(multiprocessing_context="forkserver")')
+    (tmp_path / "main.py").write_text(STARTER + 'starter(multiprocessing_context="forkserver")')
     errors = subprocess.run([sys.executable, tmp_path / "main.py"], capture_output=True, text=True).stderr
     assert 'guard the training loop with `if __name__ == "__main__":`' in errors.splitlines()[-1]
 
