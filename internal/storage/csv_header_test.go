@@ -110,6 +110,16 @@ func TestCSVHeadersResemblingDataCauseNoWarning(t *testing.T) {
 	}
 }
 
+func TestRenamedColumnsKeepSavedPositionsIfAllAreRead(t *testing.T) {
+	dir, opts := inDirectory(t, tree{"a.csv": ",f0,f1\n10,20,30\n"}), storage.Options{Matrices: map[string][]string{"x": nil}}
+	if got := readIntegers(t, dir, opts, "x"); !slices.Equal(got, []int{20, 30}) || hasCorrections(t, dir, opts) {
+		t.Errorf("got the values %v, want [20 30] without a correction", got)
+	}
+	if _, _, err := readAllWithWarnings(t, writeOldIndex(t, dir, storage.Options{}), opts); err == nil {
+		t.Error("an index with the names of v0.12.0 is accepted")
+	}
+}
+
 func TestGeneratedNamesDoNotDisplaceTheHeader(t *testing.T) {
 	for _, c := range []struct {
 		header, column string
@@ -117,7 +127,7 @@ func TestGeneratedNamesDoNotDisplaceTheHeader(t *testing.T) {
 		isCorrected    bool
 	}{
 		{",f0,f1", "f0", 20, true}, // pandas writes its index without a name
-		{",f0,f1", "f0.1", 10, true},
+		{",f0,f1", "Unnamed: 0", 10, false},
 		{"a,a,a.1", "a.1", 30, true},
 		{",f0,f1", "f1", 30, false},
 		{",a,a", "f0", 10, false},

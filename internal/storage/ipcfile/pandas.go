@@ -35,8 +35,8 @@ func (f *File) SetIndex(pandas []byte) {
 	}
 }
 
-// NameColumns returns the names of the top-level fields, in which each empty name is replaced as in a CSV file. A first
-// field without a name is recorded as an index: Polars keeps that name from a CSV file that pandas has written.
+// NameColumns returns the names of the top-level fields, in which each empty name is replaced as in a CSV file. Leading
+// fields without a name are recorded as an index: Polars keeps those names from a CSV file that pandas has written.
 func (f *File) NameColumns(written []string) []string {
 	if !slices.Contains(written, "") {
 		return written
@@ -45,9 +45,10 @@ func (f *File) NameColumns(written []string) []string {
 	for i, name := range written {
 		names[i] = cmp.Or(name, names[i]) // a repeated name is an error when it is read
 	}
-	isIndex := len(written) > 1 && written[0] == ""
-	if isIndex && !slices.Contains(f.indexColumns, names[0]) {
-		f.indexColumns = append(f.indexColumns, names[0])
+	for _, name := range names[:colnames.IndexLevels(written)] {
+		if !slices.Contains(f.indexColumns, name) {
+			f.indexColumns = append(f.indexColumns, name)
+		}
 	}
 	return names
 }

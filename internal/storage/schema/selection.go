@@ -55,8 +55,8 @@ func (o Selection) WantsLists(column string, oneLength bool) bool {
 	return padded || slices.Contains(o.AsLists, column) || oneLength && (o.MaxLength > 0 || slices.Contains(o.AsLists, Wildcard))
 }
 
-// unnamedIndex matches the column names that pandas generates for an unnamed index.
-var unnamedIndex = lazy.Regexp(`^(__index_level_\d+__|Unnamed: 0)$`)
+// unnamedIndex matches the column names that pandas generates for an unnamed index, and the name of an empty JSON key.
+var unnamedIndex = lazy.Regexp(`^(__index_level_\d+__|Unnamed: 0|Unnamed)$`)
 
 // CatchAllMatrix returns the name of the matrix that collects all columns not selected elsewhere, or "" if there is
 // none.

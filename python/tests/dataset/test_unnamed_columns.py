@@ -24,7 +24,7 @@ def first_batch(data):
 
 
 @pytest.mark.parametrize("converter", CONVERTERS)
-@pytest.mark.parametrize("feature, index", [("a", "f0"), ("f0", "f0.1")])
+@pytest.mark.parametrize("feature, index", [("a", "f0"), ("f0", "Unnamed: 0")])
 def test_unnamed_index_is_read_as_in_csv(tmp_path, converter, feature, index):
     source, path = tmp_path / "source.csv", tmp_path / converter
     pd.DataFrame({feature: [10, 11], "y": [20, 21]}).to_csv(source)
@@ -35,6 +35,19 @@ def test_unnamed_index_is_read_as_in_csv(tmp_path, converter, feature, index):
     assert Dataset(path)[1] == {index: 1, feature: 11, "y": 21}
     assert first_batch(Dataset(path, columns=[feature])) == {feature: [10, 11]}
     assert first_batch(Dataset(path, columns=["y"], matrices={"x": None})) == {"y": [20, 21], "x": [[10], [11]]}
+
+
+@pytest.mark.parametrize("converter", ["pandas.csv", "pyarrow.arrow", "without_schema.parquet"])
+def test_matrix_omits_all_levels_of_an_index(tmp_path, converter):
+    pd.DataFrame({"a": [10, 11]}, index=[[1, 2], [3, 4]]).to_csv(tmp_path / "source.csv")
+    CONVERTERS[converter](tmp_path / "source.csv", tmp_path / converter)
+    assert first_batch(Dataset(tmp_path / converter, matrices={"x": None})) == {"x": [[10], [11]]}
+
+
+def test_matrix_omits_an_index_with_an_empty_json_key(tmp_path):
+    pd.DataFrame({"a": [10, 11]}).to_csv(tmp_path / "source.csv")
+    pl.read_csv(tmp_path / "source.csv").write_ndjson(tmp_path / "a.jsonl")
+    assert first_batch(Dataset(tmp_path / "a.jsonl", matrices={"x": None})) == {"x": [[10], [11]]}
 
 
 def test_unnamed_struct_in_memory_mapped_file(tmp_path):

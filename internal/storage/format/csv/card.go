@@ -34,6 +34,6 @@ func (t *rowReader) applyCardNames() error {
 	}
 	copy(t.names, names)
 	clear(t.isUnnamed[:len(names)])
-	t.hasIndexColumn = false
+	t.indexLevels = 0
 	return nil
 }

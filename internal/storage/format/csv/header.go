@@ -263,7 +263,6 @@ func (t *rowReader) readHeader(ctx context.Context) error {
 		t.doubtExtraHeaderLines()
 		t.rememberHeader(text, s.fields)
 	}
-	t.hasIndexColumn = header && len(s.fields) > 1 && (len(s.fields[0]) == 0 || string(s.fields[0]) == "Unnamed: 0")
 	written := make([]string, len(s.fields)) // the names in the file
 	for i, field := range s.fields {
 		t.isUnnamed = append(t.isUnnamed, len(field) == 0 && (header || i == len(s.fields)-1))
@@ -271,7 +270,10 @@ func (t *rowReader) readHeader(ctx context.Context) error {
 			written[i] = string(field)
 		}
 	}
-	t.names = colnames.Distinct(written)
+	t.names, t.indexLevels = colnames.Distinct(written), colnames.IndexLevels(written)
+	if len(written) > 1 && written[0] == "Unnamed: 0" { // pandas has read such an index, and written it again
+		t.indexLevels = 1
+	}
 	if err := t.noteChangedNames(ctx, written); err != nil {
 		return err
 	}

@@ -69,7 +69,7 @@ func (f *file) readRows(ctx context.Context, types map[string]columnType, write 
 	hasStreamedBackslash := false
 	err = reader.Read(ctx, func(columns []format.Column) error {
 		for i := range columns {
-			columns[i].Index = t.hasIndexColumn && columns[i].Name == t.names[0]
+			columns[i].Index = slices.Contains(t.names[:t.indexLevels], columns[i].Name)
 		}
 		columns, err := finisher.finish(ctx, columns)
 		if err != nil {

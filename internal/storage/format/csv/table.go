@@ -28,7 +28,7 @@ type rowReader struct {
 
 	names                   []string // the column names
 	isUnnamed               []bool   // for each column, whether its name is empty in the file
-	hasIndexColumn          bool     // whether the first column is a pandas DataFrame index
+	indexLevels             int      // how many of the first columns are the index of a pandas DataFrame
 	quoteAll                bool     // whether all fields are quoted, in which case "" may mean null
 	firstLine               string   // the fields of the first row, joined with newlines
 	textHeads, numericHeads int      // how many numeric columns have text, or a number, in the first row
