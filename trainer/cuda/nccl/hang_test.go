@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"os"
 	"slices"
 	"strings"
 	"sync"
@@ -48,10 +49,18 @@ var hangPrograms = map[string]func(ctx context.Context, g *nccl.Group, e *gpu.En
 		defer cancel()
 		return sumOnes(ctx, g, 10)
 	},
+	// Rank 0 launches the call last. If it froze earlier, rank 1 might never get its permission to launch.
 	"closed while running": func(ctx context.Context, g *nccl.Group, _ *gpu.Engine) error {
 		v, err := g.Alloc(10)
 		if err == nil {
 			_, err = g.AllReduce(ctx, v)
+		}
+		launched := strings.TrimPrefix(os.Getenv("INIT_METHOD"), "file://") + ".launched"
+		if g.Rank() == 1 {
+			return errors.Join(err, g.Launch(), os.WriteFile(launched, nil, 0o666))
+		}
+		for tick := time.Tick(time.Millisecond); ctx.Err() == nil && os.Remove(launched) != nil; {
+			<-tick
 		}
 		return errors.Join(err, g.Launch())
 	},
