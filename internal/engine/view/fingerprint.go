@@ -57,6 +57,11 @@ func (s *Set) Corrections() []string {
 	return slices.Compact(all)
 }
 
+// HasMixture reports whether s or one of its inputs is a mixture.
+func (s *Set) HasMixture() bool {
+	return len(s.findNodes(func(node *Set) bool { return node.weights != nil })) > 0
+}
+
 // corrections returns the Traits.Corrections that affect the batches. Packed rows don't contain the fixed lists.
 func (t *sourceTable) corrections() []string {
 	traits := t.fileTraits()

@@ -127,7 +127,7 @@ func (s *Set) ShareAcrossEpochs(isStreaming bool) {
 	if !s.isWeightedOrMixed() && !s.hasStreams {
 		return
 	}
-	for _, child := range s.sampledChildren() {
+	for _, child := range s.children { // a source's order must stay the same if a resumed run sets its weight to 0
 		child.ShareAcrossEpochs(isStreaming)
 	}
 	if s.weights == nil || s.hasStreams {

@@ -32,6 +32,10 @@ var oneCase = flag.String("case", "", "run this case, as a failure prints it, in
 // seedsVariable selects other seeds, as FIRST:END.
 const seedsVariable = "SHARDFEED_TEST_COMBINATIONS"
 
+// rareSeeds are checked in every run. Their mixtures have a source with less than one row per epoch, before or after a
+// change.
+var rareSeeds = []int{2117, 8488, 10828, 14694, 17718}
+
 // counts says how often each outcome and check has occurred.
 var counts = map[string]int{}
 
@@ -47,6 +51,11 @@ func TestCombinations(t *testing.T) {
 			t.Fatalf("%s: %s", f.kind, f.detail)
 		}
 		return
+	}
+	for _, seed := range rareSeeds {
+		if f, hasFailed := check(generate(seed)).(failure); hasFailed {
+			t.Errorf("seed %d: %s: %s", seed, f.kind, f.detail)
+		}
 	}
 	first, end := seeds(t)
 	failsFast := flag.Lookup("test.failfast").Value.String() == "true"

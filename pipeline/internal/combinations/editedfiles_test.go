@@ -2,6 +2,7 @@ package combinations
 
 import (
 	"bytes"
+	"cmp"
 	"os"
 	"path/filepath"
 	"slices"
@@ -39,7 +40,7 @@ func (r *trial) forIntactFiles(c sampler.Cursor) sampler.Cursor {
 	if r.Data.has("imagesbad") && c.Order != "" {
 		files, rest, err := fingerprint.Cut(c.Order)
 		must(err)
-		c.Order = fingerprint.Files{Selection: files.Selection}.Prefix() + rest
+		c.Order = cmp.Or(fingerprint.Files{Selection: files.Selection}.Prefix(), fingerprint.Unknown) + rest
 	}
 	return c
 }
