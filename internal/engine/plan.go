@@ -53,8 +53,8 @@ func (p *samplingPlan) forEpoch(epoch int) *samplingPlan {
 func (p *samplingPlan) setFingerprint(c Config, set *view.Set, sources []fingerprint.Source) {
 	p.files = fingerprint.Files{Sources: sources, Selection: view.HashSelection(c.Select)}
 	p.filesPrefix = p.files.Prefix()
-	// Without a prefix, the cursors would look like those from before the corrections. A mixture may need a correction
-	// only once a resumed run has changed its length or order.
+	// Without a prefix, the cursors would look like those from before the corrections. A mixture that needs no
+	// correction now may need one after a resumed run has changed its length or order.
 	mayBeCorrected := len(set.Corrections()) > 0 || set.HasMixture()
 	if p.filesPrefix == "" && mayBeCorrected {
 		p.filesPrefix = fingerprint.Unknown

@@ -110,10 +110,10 @@ func TestCSVHeadersResemblingDataCauseNoWarning(t *testing.T) {
 	}
 }
 
-func TestRenamedColumnsKeepSavedPositionsIfAllAreRead(t *testing.T) {
-	dir, opts := inDirectory(t, tree{"a.csv": ",f0,f1\n10,20,30\n"}), storage.Options{Matrices: map[string][]string{"x": nil}}
-	if got := readIntegers(t, dir, opts, "x"); !slices.Equal(got, []int{20, 30}) || hasCorrections(t, dir, opts) {
-		t.Errorf("got the values %v, want [20 30] without a correction", got)
+func TestRenamedColumnInMatrixIsACorrection(t *testing.T) {
+	dir, opts := inDirectory(t, tree{"a.csv": ",f0,f1\n10,20,30\n"}), storage.Options{Matrices: map[string][]string{"x": {"f0", "f1"}}}
+	if got := readIntegers(t, dir, opts, "x"); !slices.Equal(got, []int{20, 30}) || !hasCorrections(t, dir, opts) {
+		t.Errorf("got the values %v, want [20 30] with a correction", got)
 	}
 	if _, _, err := readAllWithWarnings(t, writeOldIndex(t, dir, storage.Options{}), opts); err == nil {
 		t.Error("an index with the names of v0.12.0 is accepted")

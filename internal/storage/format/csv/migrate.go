@@ -75,9 +75,7 @@ func (t *rowReader) noteChangedNames(ctx context.Context, written []string) erro
 			old = fmt.Sprintf("%s.%d", name, repeats[name])
 		}
 		seen[old] = true
-		// If all columns are read, their values are the same as before, but an index lists the old names.
-		set := t.csv.set
-		if isAffected := set.wanted.Has(old) && (set.wanted != nil || set.trustsIndex); isAffected && old != t.names[i] {
+		if old != t.names[i] && t.csv.set.wanted.Has(old) {
 			return t.noteCorrection(ctx, fmt.Sprintf("a CSV column that was called %q is now called %q", old, t.names[i]))
 		}
 	}
