@@ -79,7 +79,7 @@ class Feed:
         self.broken = False
         self._calls: Optional[Calls] = None
         self.checked = time.monotonic()
-        self.on_wait: Callable[[float], None] = lambda seconds: None  # is told of each wait for a message
+        self.on_wait: Callable[[float], None] = lambda seconds: None  # receives the duration of each wait for a message
         self.timeout = timeout
         self.table: Dict[str, Any] = {}
         self.workers: Any = None  # that run the transforms of Streams, and end with the process

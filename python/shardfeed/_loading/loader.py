@@ -576,14 +576,11 @@ class Loader:
         lookahead = Lookahead(steps, (self._runner or reader).has_batch)
         if steps is not None and self._mover is not None:
             steps = lookahead
-        if self._runner is None:
-            reader.record_waits_in(self._times)
         if self._runner is not None:
             batches = self._runner.batches(reader, seed_epoch, steps or reader.steps(epoch, skip, reads_ahead), self._times)
-        elif steps is not None:
-            batches = reader.read_batches(steps)
         else:
-            batches = reader.batches(epoch, skip, reads_ahead)
+            reader.record_waits_in(self._times)
+            batches = reader.batches(epoch, skip, reads_ahead) if steps is None else reader.read_batches(steps)
         return agreement.compare_with_ranks(batches, self._sharding_check()), lookahead.next_is_ready
 
     def _sharding_check(self) -> Any:

@@ -51,8 +51,8 @@ func SeparatorRevision(settings map[string]string) int {
 	return 0
 }
 
-// noteCorrection records that v0.12.0 read other rows or columns from the file. It fails if an index of that release
-// describes them.
+// noteCorrection records that v0.12.0 read this file with different rows or column names. If the file is opened through
+// an index that v0.12.0 built, noteCorrection returns an error instead, because the index is wrong too.
 func (t *rowReader) noteCorrection(ctx context.Context, reason string) error {
 	if t.csv.set.trustsIndex {
 		return t.File.Err(fault.Optionf("the index does not match the file, because %s; build the index again", reason))
