@@ -11,7 +11,6 @@ from .._base.system import is_linux, spawn_by_default
 from .._base.warning import warn
 from .._workers.pool import Connect, Pool
 from .._workers.processes import main_module
-from .._workers.processes.global_variables import InspectableSpec, SpecWithGlobals
 from .._workers.tasks.context import WorkerSpec
 
 
@@ -29,7 +28,7 @@ class Workers(NamedTuple):
             return not multiprocessing.current_process().daemon  # a daemon process cannot have children
         return self.count > 0
 
-    def start(self, spec: InspectableSpec, count: int, connect: Connect, new_pool: Callable[[], Pool]) -> Pool | None:
+    def start(self, spec: WorkerSpec, count: int, connect: Connect, new_pool: Callable[[], Pool]) -> Pool | None:
         """Start `count` workers in a Pool from new_pool. spec is their code, and connect links each to the Go reader.
 
         Start methods other than fork fail if the code cannot be pickled, or the main module cannot be imported again.
@@ -42,7 +41,7 @@ class Workers(NamedTuple):
             if self._should_check_main_module(method, has_fallback):
                 if obstacle := main_module.unmet_requirement():
                     raise TypeError(f"Cannot start worker processes. The {method} start method requires {obstacle}.")
-            return _start_pool(spec if method == "fork" else SpecWithGlobals(spec), count, connect, method, new_pool())
+            return _start_pool(spec, count, connect, method, new_pool())
         except TypeError as error:
             if not has_fallback:
                 raise
@@ -63,8 +62,8 @@ class Workers(NamedTuple):
 def _default_method() -> str:
     """Return the start method to use without multiprocessing_context: the program's, but fork instead of forkserver.
 
-    Forked workers share all of the program's state, and need no picklable code. Python doesn't record whether the
-    program chose forkserver, or only used it as the default on Linux.
+    Workers of forkserver, Python's default on Linux, would silently miss the global variables that the program has set
+    since its import. Python doesn't record whether the program chose that method, or only used the default.
     """
     spawn_by_default()  # outside Linux, makes spawn the default method
     method = multiprocessing.get_start_method(allow_none=True)

@@ -10,7 +10,6 @@ from typing import Any
 from .._random.seeds import like_a_worker, seeder
 from .._workers.outputs.copying import copy_row
 from .._workers.outputs.errors import Failure
-from .._workers.processes.global_variables import GlobalVariables
 from .block import Block
 from .program import BLOCK_ROWS
 from .values import RowError
@@ -31,7 +30,7 @@ def blocks(
         return (reader[number] for number in range(len(reader)))
     count = min(workers or os.cpu_count() or 1, len(reader))
     loader: Iterable[tuple[range, Block | RowError]] = sys.modules["torch"].utils.data.DataLoader(
-        reader, None, num_workers=count, collate_fn=_identity, worker_init_fn=GlobalVariables(reader.user_code).restore
+        reader, None, num_workers=count, collate_fn=_identity
     )
     return _iterate_and_shut_down(iter(loader))
 
@@ -62,9 +61,6 @@ class _BlockDataset:
         self._positions = [
             range(first, min(first + BLOCK_ROWS, span.stop)) for span in spans for first in span[::BLOCK_ROWS]
         ]
-
-    def user_code(self) -> list[object]:
-        return [self._data]
 
     def __len__(self) -> int:
         return len(self._positions)

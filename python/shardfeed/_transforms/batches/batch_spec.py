@@ -41,10 +41,6 @@ class BatchSpec:
     init: WorkerInit | None = None  # the worker_init_fn
     reseeding: Reseeding = Reseeding()  # when to reseed the random number generators that worker_init_fn seeds
 
-    def user_code(self) -> list[object]:
-        """Return the user's objects and functions that a worker runs."""
-        return [*user_code_roots(self.source), self.init]
-
     def start(self, context: WorkerContext) -> Callable[[Step], Result | None]:
         """Initialize this worker process, and return the function that builds each batch."""
         if self.for_write:

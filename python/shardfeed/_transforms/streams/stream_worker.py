@@ -36,10 +36,6 @@ class TransformSpec:
     init: WorkerInit | None  # the worker_init_fn
     dataset: UserDataset  # for torch's get_worker_info
 
-    def user_code(self) -> list[object]:
-        """Return the user's functions that a worker runs."""
-        return [*(transform.function for transform in self.transforms), self.init]
-
     def start(self, context: WorkerContext) -> Callable[[object], bool]:
         """Initialize this worker process, and return a function that runs its main loop."""
         connection = context.calls

@@ -11,7 +11,6 @@ In a worker
     lifeline          kills the worker when the training process exits
 In both
     channel           sends messages and file descriptors over a socket
-    global_variables  gives a worker that is not forked the current values of the user's global variables
 For workers that start during training
     template          the template process, which starts workers on request, like a fork server
     template_child    the training process's handle to such a worker
