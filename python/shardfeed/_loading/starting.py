@@ -60,16 +60,17 @@ class Workers(NamedTuple):
 
 
 def _default_method() -> str:
-    """Return the start method to use without multiprocessing_context: the program's, but fork instead of forkserver.
+    """Return the start method to use without multiprocessing_context. On Linux, prefer fork.
 
-    Workers of forkserver, Python's default on Linux, would silently miss the global variables that the program has set
-    since its import. Python doesn't record whether the program chose that method, or only used the default.
+    Other workers would silently miss the global variables that the program has set since its import. So on Linux, the
+    program's method counts only if the program must have selected it. It may not have selected forkserver, which is
+    Python's default, or spawn in a child process such as a rank of mp.spawn, where Python sets that method.
     """
     spawn_by_default()  # outside Linux, makes spawn the default method
     method = multiprocessing.get_start_method(allow_none=True)
     if not is_linux():
         return method or "spawn"
-    return "spawn" if method == "spawn" else "fork"
+    return "spawn" if method == "spawn" and multiprocessing.parent_process() is None else "fork"
 
 
 def _start_pool(spec: WorkerSpec, count: int, connect: Connect, method: str, pool: Pool) -> Pool:

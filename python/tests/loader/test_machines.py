@@ -204,19 +204,26 @@ SCALE = 1
 def scale(row):
     return {"x": row["x"] * SCALE}
 
-if __name__ == "__main__":
-    if sys.argv[1] == "lock":
-        multiprocessing.Lock()  # this selects the default start method, as a progress bar of tqdm does
+def train():
+    global SCALE
     loader = shardfeed.Loader([{"x": 1}], transform=scale, as_="numpy", num_workers=1)
     for SCALE in 2, 3:
         print(*[batch["x"][0] for batch in loader])
     shardfeed.write("shards", [{"x": 1}] * 1000, transform=scale, num_workers=2)
     print(shardfeed.Dataset("shards")[999]["x"])
+
+if __name__ == "__main__":
+    if sys.argv[1] == "lock":
+        multiprocessing.Lock()  # this selects the default start method, as a progress bar of tqdm does
+    if sys.argv[1] == "rank":
+        multiprocessing.get_context("spawn").Process(target=train).start()
+    else:
+        train()
 """
 
 
-@pytest.mark.parametrize("first", ["lock", "nothing"])
-def test_workers_see_globals_that_are_set_under_the_main_guard(tmp_path, first):
+@pytest.mark.parametrize("first", ["lock", "rank", "nothing"])
+def test_workers_see_globals_that_are_set_after_the_import(tmp_path, first):
     (tmp_path / "main.py").write_text(SETS_GLOBAL)
     assert subprocess.check_output([sys.executable, "main.py", first], cwd=tmp_path).split() == [b"2", b"3", b"3"]
 

@@ -321,7 +321,7 @@ def test_loader_exposes_dataloader_attributes():
 
 
 def test_unpicklable_code_falls_back_to_main_process(monkeypatch):
-    monkeypatch.setattr(multiprocessing, "get_start_method", lambda allow_none=False: "spawn")  # as under mp.spawn
+    monkeypatch.setattr(multiprocessing, "get_start_method", lambda allow_none=False: "spawn")
     loader = Loader(range(4), 2, shuffle=False, collate_fn=lambda rows: rows[1])
     with pytest.warns(UserWarning, match="could not start workers.*requires picklable code"):
         assert [*loader, *loader] == [1, 3, 1, 3]
