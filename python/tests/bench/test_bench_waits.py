@@ -37,8 +37,7 @@ def may_mount():
 
 
 @pytest.mark.parametrize("recipe", waits.RECIPES, ids=lambda recipe: recipe.name)
-def test_data_stall_benchmarks_produce_results(job, may_mount, recipe, command, monkeypatch):
-    monkeypatch.setenv("SHARDFEED_COMMAND", command)  # like `shardfeed bench`, since it may not be on PATH
+def test_data_stall_benchmarks_produce_results(job, may_mount, recipe):
     result = contest.measure(dataclasses.replace(recipe, systems=recipe.systems[:2]), job, 1, {})
     if absent := result["missing"].keys() & {"sshfs", "rclone", "versitygw", "boto3"}:
         pytest.skip(f"it needs {absent}")
@@ -83,8 +82,7 @@ def test_read_ahead_and_thread_pool_match_local_dataset(job, dataset):
         torch.testing.assert_close(pooled.__getitems__(indices), expected)
 
 
-def test_shardfeed_reads_ahead_with_two_workers(job, command, monkeypatch):
-    monkeypatch.setenv("SHARDFEED_COMMAND", command)
+def test_shardfeed_reads_ahead_with_two_workers(job):
     wait_data.write_images(256, job, job.root)
     make_loader = waits.read_ahead_loops(wait_data.FileImages)["shardfeed"].args[0]
     loader = make_loader(job.root)
