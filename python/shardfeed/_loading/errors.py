@@ -10,7 +10,10 @@ from .._feed.process import Feed
 from .._workers.outputs.errors import Failure
 
 _CUDA_IN_FORK = re.compile("CUDA in forked subprocess|CUDA error: initialization error")
-_NO_CUDA = " CUDA cannot be used in a forked worker. Pass num_workers=0 to run your code in the main process."
+_NO_CUDA = (
+    " CUDA cannot be used in a forked worker. Pass num_workers=0 to run your code in the main process, or give a Loader"
+    ' multiprocessing_context="spawn".'
+)
 
 
 def to_user_error(error: Failure | WorkerEnded, feed: Feed) -> BaseException:

@@ -62,9 +62,9 @@ class Workers(NamedTuple):
 def _default_method() -> str:
     """Return the start method to use without multiprocessing_context. On Linux, prefer fork.
 
-    Other workers would silently miss the global variables that the program has set since its import. So on Linux, the
-    program's method counts only if the program must have selected it. It may not have selected forkserver, which is
-    Python's default, or spawn in a child process such as a rank of mp.spawn, where Python sets that method.
+    Workers that are not forked silently miss the global variables that the program has set since its import. So Linux
+    uses the program's method only if it is spawn in the main process. Forkserver is Python's default, and Python sets
+    spawn in a child such as a rank of mp.spawn, so neither shows that the program chose it.
     """
     spawn_by_default()  # outside Linux, makes spawn the default method
     method = multiprocessing.get_start_method(allow_none=True)

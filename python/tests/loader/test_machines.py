@@ -216,7 +216,10 @@ if __name__ == "__main__":
     if sys.argv[1] == "lock":
         multiprocessing.Lock()  # this selects the default start method, as a progress bar of tqdm does
     if sys.argv[1] == "rank":
-        multiprocessing.get_context("spawn").Process(target=train).start()
+        rank = multiprocessing.get_context("spawn").Process(target=train)
+        rank.start()
+        rank.join()
+        sys.exit(rank.exitcode)
     else:
         train()
 """
@@ -226,6 +229,12 @@ if __name__ == "__main__":
 def test_workers_see_globals_that_are_set_after_the_import(tmp_path, first):
     (tmp_path / "main.py").write_text(SETS_GLOBAL)
     assert subprocess.check_output([sys.executable, "main.py", first], cwd=tmp_path).split() == [b"2", b"3", b"3"]
+
+
+def test_program_may_select_fork_outside_linux(monkeypatch):
+    monkeypatch.setattr("shardfeed._loading.starting.is_linux", lambda: False)
+    monkeypatch.setattr(multiprocessing, "get_start_method", lambda allow_none: "fork")
+    assert list(Loader([0], collate_fn=lambda rows: os.getppid(), as_="numpy", num_workers=1)) == [os.getpid()]
 
 
 def test_error_suggests_adding_a_main_guard(tmp_path):
