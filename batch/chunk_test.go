@@ -119,7 +119,7 @@ type arrival struct {
 }
 
 // queueOf returns a source that yields each item at its arrival time, or at once if that has passed. The source then
-// stays open for an hour.
+// stays open for an hour. Use it only in a synctest bubble, whose clock is simulated.
 func queueOf(arrivals []arrival) intSource {
 	return sourceOf(func(_ context.Context, yield func(int, error) bool) {
 		start := time.Now()

@@ -221,6 +221,7 @@ func TestInterruptKillsAllChildProcesses(t *testing.T) {
 		}
 		ended <- err
 	}()
+	// The sleep commands stand for children that ignore the interrupt. The gate kills them, so nothing waits that long.
 	stubborn := newTracedStep("a", `exec >"$TRACE.pipe"; trap '' INT; sleep 100 & setsid sh -c 'echo; sleep 100' & wait`)
 	c.checkContains(c.checkSteps(false, "a", stubborn, newTracedStep("b", "true")), "a: interrupted", "all later steps: not run")
 	select {
