@@ -15,7 +15,7 @@ CUresult sticky, late_error;
 cudasim_stats_t stats;
 __thread CUcontext current;
 CUmodule modules;
-struct settings sim = {.devices = 1, .driver = 13000, .memory = 1ull << 30, .delay = 50, .clocks = true, .guard = true, .checksum = true, .poison = true, .leaks = true, .handles = true, .addresses = true};
+struct settings sim = {.devices = 1, .driver = 13000, .memory = 1ull << 30, .delay = 50, .clocks = true, .guard = true, .checksum = true, .poison = true, .leaks = true, .handles = true, .addresses = true, .capture = true};
 
 static struct CUctx_st primary[DEVICES];
 static int visible[DEVICES], visible_count; // the devices of the machine that the process sees
@@ -27,7 +27,7 @@ static uint64_t number_of(const char *variable, uint64_t otherwise) {
 	return text && *text ? strtoull(text, NULL, 0) : otherwise;
 }
 
-static int capability(void) { return (int)number_of("SIM_CAPABILITY", 90); }
+int cudasim_capability(void) { return (int)number_of("SIM_CAPABILITY", 90); }
 
 static uint64_t seed = 88172645463325252ull;
 
@@ -57,13 +57,14 @@ static void read_settings(void) {
 	sim.leaks = number_of("SIM_LEAKS", 1);
 	sim.handles = number_of("SIM_HANDLES", 1);
 	sim.addresses = number_of("SIM_ADDRESSES", 1);
+	sim.capture = number_of("SIM_CAPTURE", 1);
 }
 
 int cudasim_detector(const char *name, int on) {
 	struct {
 		const char *name;
 		bool *flag;
-	} detectors[] = {{"clocks", &sim.clocks}, {"guard", &sim.guard}, {"checksum", &sim.checksum}, {"poison", &sim.poison}, {"leaks", &sim.leaks}, {"handles", &sim.handles}, {"addresses", &sim.addresses}, {"strict", &sim.strict}};
+	} detectors[] = {{"clocks", &sim.clocks}, {"guard", &sim.guard}, {"checksum", &sim.checksum}, {"poison", &sim.poison}, {"leaks", &sim.leaks}, {"handles", &sim.handles}, {"addresses", &sim.addresses}, {"strict", &sim.strict}, {"capture", &sim.capture}};
 	for (size_t i = 0; i < sizeof detectors / sizeof *detectors; i++) {
 		if (strcmp(detectors[i].name, name)) continue;
 		int was = *detectors[i].flag;
@@ -166,6 +167,31 @@ void cudasim_stats(cudasim_stats_t *out) {
 	pthread_mutex_unlock(&lock);
 }
 
+// stats.calls counts the program's calls, but not those that a library makes for it.
+
+static __thread int library_depth;
+
+static void count_call(void) {
+	pthread_mutex_lock(&lock);
+	if (!library_depth) stats.calls++;
+	pthread_mutex_unlock(&lock);
+}
+
+int cudasim_enter_library(void) {
+	count_call();
+	return ++library_depth;
+}
+
+void cudasim_leave_library(int *depth) { library_depth = *depth - 1; }
+
+void cudasim_library_thread(void) { library_depth = 1; }
+
+void cudasim_count_descriptors(int change) {
+	pthread_mutex_lock(&lock);
+	stats.descriptors += (uint64_t)change;
+	pthread_mutex_unlock(&lock);
+}
+
 // The trace keeps the first entries since cudasim_start_trace.
 
 #define MAX_TRACED 8192
@@ -203,7 +229,8 @@ static struct {
 	int code;
 } injections[16];
 static int injection_count;
-static uint64_t armed; // the number of the call that must fail; 0: none
+static uint64_t entered; // the number of calls that could have failed, including those of the libraries
+static uint64_t armed;   // the number of the call that must fail; 0: none
 static int armed_code;
 static char failed_call[64];
 
@@ -223,10 +250,11 @@ static CUresult inject(const char *name, int code) {
 }
 
 CUresult enter(const char *name) {
-	stats.calls++;
+	entered++;
+	if (!library_depth) stats.calls++;
 	if (!initialized) return CUDA_ERROR_NOT_INITIALIZED;
 	if (sticky) return sticky;
-	if (armed && stats.calls == armed) {
+	if (armed && entered == armed) {
 		armed = 0;
 		return inject(name, armed_code);
 	}
@@ -237,7 +265,7 @@ CUresult enter(const char *name) {
 
 void cudasim_fail_at(uint64_t n, int code) {
 	pthread_mutex_lock(&lock);
-	armed = n ? stats.calls + n : 0;
+	armed = n ? entered + n : 0;
 	armed_code = code;
 	failed_call[0] = 0;
 	pthread_mutex_unlock(&lock);
@@ -264,15 +292,20 @@ static const struct {
 	{218, "CUDA_ERROR_INVALID_PTX", "a PTX JIT compilation failed"},
 	{222, "CUDA_ERROR_UNSUPPORTED_PTX_VERSION", "the provided PTX was compiled with an unsupported toolchain."},
 	{400, "CUDA_ERROR_INVALID_HANDLE", "invalid resource handle"},
+	{401, "CUDA_ERROR_ILLEGAL_STATE", "the operation cannot be performed in the present state"},
 	{500, "CUDA_ERROR_NOT_FOUND", "named symbol not found"},
 	{600, "CUDA_ERROR_NOT_READY", "device not ready"},
 	{700, "CUDA_ERROR_ILLEGAL_ADDRESS", "an illegal memory access was encountered"},
 	{719, "CUDA_ERROR_LAUNCH_FAILED", "unspecified launch failure"},
 	{801, "CUDA_ERROR_NOT_SUPPORTED", "operation not supported"},
+	{900, "CUDA_ERROR_STREAM_CAPTURE_UNSUPPORTED", "operation not permitted when stream is capturing"},
+	{901, "CUDA_ERROR_STREAM_CAPTURE_INVALIDATED", "operation failed due to a previous error during capture"},
+	{908, "CUDA_ERROR_STREAM_CAPTURE_WRONG_THREAD", "attempt to terminate a thread-local capture sequence from another thread"},
 	{999, "CUDA_ERROR_UNKNOWN", "unknown error"},
 };
 
 CUresult cuGetErrorName(CUresult code, const char **name) {
+	count_call();
 	for (size_t i = 0; i < sizeof errors / sizeof *errors; i++)
 		if (errors[i].code == (int)code) {
 			*name = errors[i].name;
@@ -283,6 +316,7 @@ CUresult cuGetErrorName(CUresult code, const char **name) {
 }
 
 CUresult cuGetErrorString(CUresult code, const char **text) {
+	count_call();
 	for (size_t i = 0; i < sizeof errors / sizeof *errors; i++)
 		if (errors[i].code == (int)code) {
 			*text = errors[i].text;
@@ -308,11 +342,14 @@ CUresult cuInit(unsigned flags) {
 		result = enter("cuInit");
 		if (!result && !visible_count) result = CUDA_ERROR_NO_DEVICE;
 		initialized = !result;
+	} else {
+		stats.calls++;
 	}
 	RETURN(result);
 }
 
 CUresult cuDriverGetVersion(int *version) {
+	count_call();
 	*version = (int)number_of("SIM_DRIVER", 13000);
 	return CUDA_SUCCESS;
 }
@@ -372,8 +409,8 @@ CUresult cuDeviceGetAttribute(int *value, CUdevice_attribute attribute, CUdevice
 	NEED_DEVICE(device);
 	*value = 0;
 	if (attribute == CU_DEVICE_ATTRIBUTE_PCI_BUS_ID) *value = 0x10 + gpu_of(device);
-	if (attribute == CU_DEVICE_ATTRIBUTE_COMPUTE_CAPABILITY_MAJOR) *value = capability() / 10;
-	if (attribute == CU_DEVICE_ATTRIBUTE_COMPUTE_CAPABILITY_MINOR) *value = capability() % 10;
+	if (attribute == CU_DEVICE_ATTRIBUTE_COMPUTE_CAPABILITY_MAJOR) *value = cudasim_capability() / 10;
+	if (attribute == CU_DEVICE_ATTRIBUTE_COMPUTE_CAPABILITY_MINOR) *value = cudasim_capability() % 10;
 	RETURN(CUDA_SUCCESS);
 }
 
@@ -408,6 +445,8 @@ static void leaks(CUcontext c) {
 	if (sim.leaks && streams) cudasim_report("leak: streams: %d", streams);
 	if (sim.leaks && alive) cudasim_report("leak: events: %d", alive);
 	if (sim.leaks && loaded) cudasim_report("leak: modules: %d", loaded);
+	int graphs = forget_graphs(c);
+	if (sim.leaks && graphs) cudasim_report("leak: graphs: %d", graphs);
 	forget_device(c->device);
 	for (int i = 0; i < SLOTS; i++)
 		if (slots[i] && slots[i]->alive && slots[i]->context == c) {
@@ -463,14 +502,14 @@ void cudasim_register(const cudasim_kernel *kernel) {
 }
 
 CUresult cuModuleLoadData(CUmodule *out, const void *image) {
-	BEGIN("cuModuleLoadData");
+	BEGIN_UNCAPTURED("cuModuleLoadData");
 	NEED_CONTEXT();
 	const char *version = strstr(image, ".version ");
 	int major, minor;
 	if (!version || sscanf(version, ".version %d.%d", &major, &minor) != 2) RETURN(CUDA_ERROR_INVALID_PTX);
 	if ((major + 4) * 1000 + minor * 10 > sim.driver) RETURN((CUresult)222); // PTX 7.8 came with CUDA 11.8
 	const char *target = strstr(image, ".target sm_");
-	if (target && atoi(target + strlen(".target sm_")) > capability()) RETURN(CUDA_ERROR_INVALID_PTX);
+	if (target && atoi(target + strlen(".target sm_")) > cudasim_capability()) RETURN(CUDA_ERROR_INVALID_PTX);
 	CUmodule m = calloc(1, sizeof *m);
 	*m = (struct CUmod_st){current, strdup(image), true, modules};
 	*out = modules = m;
@@ -479,7 +518,7 @@ CUresult cuModuleLoadData(CUmodule *out, const void *image) {
 }
 
 CUresult cuModuleUnload(CUmodule m) {
-	BEGIN("cuModuleUnload");
+	BEGIN_UNCAPTURED("cuModuleUnload");
 	if (!m || !m->alive) {
 		if (sim.handles) cudasim_report("use after destroy: cuModuleUnload of a module that is unloaded");
 		RETURN(CUDA_ERROR_INVALID_HANDLE);
@@ -514,6 +553,10 @@ typedef struct {
 static void run_launch(void *argument) {
 	launch_t *l = argument;
 	l->kernel->run(l->arguments, l->grid, l->block);
+}
+
+static void free_launch(void *argument) {
+	launch_t *l = argument;
 	free(l->arguments);
 	free(l);
 }
@@ -549,13 +592,14 @@ CUresult cuLaunchKernel(CUfunction f, unsigned gx, unsigned gy, unsigned gz, uns
 	}
 	launch_t *l = malloc(sizeof *l);
 	*l = (launch_t){f->kernel, {gx, gy, gz}, {bx, by, bz}, arguments};
-	operation_t *o = begin(s, CALL, name);
-	o->fn = run_launch;
-	o->argument = l;
-	for (int i = 0; i < n; i++)
-		if (ranges[i].bytes) touch(s, o, ranges[i].at, ranges[i].bytes, ranges[i].writes);
-	submit(s, o);
-	stats.launches++;
-	trace(name, (uint64_t)gx * gy * gz * bx * by * bz);
-	RETURN(CUDA_SUCCESS);
+	task_t *t = new_task(CALL, name, ranges, n);
+	t->fn = run_launch;
+	t->argument = l;
+	t->free_argument = free_launch;
+	t->module = f->module;
+	if (!s->capture) {
+		stats.launches++;
+		trace(name, (uint64_t)gx * gy * gz * bx * by * bz);
+	}
+	RETURN(queue_task(s, t, ""));
 }

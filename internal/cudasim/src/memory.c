@@ -86,7 +86,7 @@ static void supersede(access_t **list, CUstream s, uint64_t at, size_t bytes, bo
 }
 
 // touch checks and records an access to allocated device memory.
-void touch(CUstream s, operation_t *o, uint64_t at, size_t bytes, bool writes) {
+static void touch(CUstream s, operation_t *o, uint64_t at, size_t bytes, bool writes) {
 	memory_t *m = memory_of(at, bytes);
 	if (!m || !sim.clocks) return;
 	access_t *a = unordered(m->accesses, s, at, bytes, writes);
@@ -132,6 +132,8 @@ static pinned_t *pinned_of(const char *at, size_t bytes) {
 	return NULL;
 }
 
+bool is_pinned(const char *at, size_t bytes) { return pinned_of(at, bytes); }
+
 // host_side checks and records an access to host memory. It returns the address
 // for the operation, at which page-locked memory isn't protected.
 static char *host_side(CUstream s, operation_t *o, char *at, size_t bytes, bool writes) {
@@ -172,7 +174,7 @@ void forget_device(int device) {
 // The API of device memory.
 
 CUresult cuMemAlloc_v2(CUdeviceptr *out, size_t bytes) {
-	BEGIN("cuMemAlloc");
+	BEGIN_UNCAPTURED("cuMemAlloc");
 	NEED_CONTEXT();
 	int device = current->device;
 	if (!bytes) RETURN(CUDA_ERROR_INVALID_VALUE);
@@ -186,6 +188,7 @@ CUresult cuMemAlloc_v2(CUdeviceptr *out, size_t bytes) {
 	if (sim.poison) memset(m->host, 0xCB, bytes); // a GPU doesn't clear memory either
 	given[device] += ((bytes + 511) & ~511ull) + 512;
 	used[device] += bytes;
+	stats.allocations++;
 	stats.memories++;
 	stats.memory_bytes += bytes;
 	memories = m;
@@ -194,7 +197,7 @@ CUresult cuMemAlloc_v2(CUdeviceptr *out, size_t bytes) {
 }
 
 CUresult cuMemFree_v2(CUdeviceptr at) {
-	BEGIN("cuMemFree");
+	BEGIN_UNCAPTURED("cuMemFree");
 	NEED_CONTEXT();
 	if (!at) RETURN(CUDA_SUCCESS);
 	sync_context(current); // the driver also waits; the lists may change in the meantime
@@ -225,7 +228,7 @@ CUresult cuMemGetInfo_v2(size_t *available, size_t *all) {
 // The API of page-locked memory.
 
 static CUresult pin(void **out, size_t bytes) {
-	BEGIN("cuMemHostAlloc");
+	BEGIN_UNCAPTURED("cuMemHostAlloc");
 	NEED_CONTEXT();
 	if (!bytes) RETURN(CUDA_ERROR_INVALID_VALUE);
 	if (stats.pinned_bytes + bytes > sim.pinnable) RETURN(CUDA_ERROR_OUT_OF_MEMORY);
@@ -251,6 +254,7 @@ static CUresult pin(void **out, size_t bytes) {
 	if (sim.poison) memset(p->inner, 0xAB, mapped);
 	p->next = pins;
 	pins = p;
+	stats.allocations++;
 	stats.pinned++;
 	stats.pinned_bytes += bytes;
 	*out = p->view;
@@ -276,7 +280,7 @@ uint64_t cudasim_limit_pinned(uint64_t bytes) {
 }
 
 CUresult cuMemFreeHost(void *at) {
-	BEGIN("cuMemFreeHost");
+	BEGIN_UNCAPTURED("cuMemFreeHost");
 	NEED_CONTEXT();
 	sync_context(current);
 	for (pinned_t **list = &pins; *list; list = &(*list)->next) {
@@ -304,12 +308,19 @@ static CUresult missing(const char *what, uint64_t at, size_t bytes) {
 	return CUDA_ERROR_INVALID_VALUE;
 }
 
-// device_side checks and records an access to device memory. It returns the
-// host's address.
-static char *device_side(CUstream s, operation_t *o, uint64_t at, size_t bytes, bool writes) {
-	touch(s, o, at, bytes, writes);
-	memory_t *m = memory_of(at, bytes);
-	return m->host + (at - m->at);
+// touch_task checks and records all accesses of a task. For a copy or a fill, it
+// also sets the host's addresses in o.
+void touch_task(CUstream s, operation_t *o, const task_t *t) {
+	for (const cudasim_range *r = t->ranges; r < t->ranges + t->range_count; r++) {
+		touch(s, o, r->at, r->bytes, r->writes);
+		if (t->kind == CALL) continue;
+		memory_t *m = memory_of(r->at, r->bytes);
+		if (r->writes) o->to = m->host + (r->at - m->at);
+		else o->from = m->host + (r->at - m->at);
+	}
+	if (!t->host) return;
+	if (o->to) o->from = host_side(s, o, t->host, t->bytes, false);
+	else o->to = host_side(s, o, t->host, t->bytes, true);
 }
 
 // copy copies between device memory and device or host memory.
@@ -318,12 +329,12 @@ static CUresult copy(CUstream s, const char *what, uint64_t to, bool to_device, 
 	if (!bytes) return CUDA_SUCCESS;
 	if (to_device && !memory_of(to, bytes)) return missing(what, to, bytes);
 	if (from_device && !memory_of(from, bytes)) return missing(what, from, bytes);
-	operation_t *o = begin(s, COPY, what);
-	o->bytes = bytes;
-	o->from = from_device ? device_side(s, o, from, bytes, false) : host_side(s, o, (char *)from, bytes, false);
-	o->to = to_device ? device_side(s, o, to, bytes, true) : host_side(s, o, (char *)to, bytes, true);
-	submit(s, o);
-	return CUDA_SUCCESS;
+	cudasim_range ranges[] = {{from, from_device ? bytes : 0, 0}, {to, to_device ? bytes : 0, 1}};
+	task_t *t = new_task(COPY, what, ranges, 2);
+	t->bytes = bytes;
+	if (!from_device) t->host = (char *)from;
+	if (!to_device) t->host = (char *)to;
+	return queue_task(s, t, NULL);
 }
 
 CUresult cuMemcpyHtoDAsync_v2(CUdeviceptr to, const void *from, size_t n, CUstream s) {
@@ -350,10 +361,8 @@ CUresult cuMemsetD8Async(CUdeviceptr to, unsigned char value, size_t n, CUstream
 	if (!stream_of(s)) RETURN(CUDA_ERROR_INVALID_HANDLE);
 	if (!n) RETURN(CUDA_SUCCESS);
 	if (!memory_of(to, n)) RETURN(missing("cuMemsetD8Async", to, n));
-	operation_t *o = begin(s, SET, "cuMemsetD8Async");
-	o->to = device_side(s, o, to, n, true);
-	o->bytes = n;
-	o->value = value;
-	submit(s, o);
-	RETURN(CUDA_SUCCESS);
+	task_t *t = new_task(SET, "cuMemsetD8Async", &(cudasim_range){to, n, 1}, 1);
+	t->bytes = n;
+	t->value = value;
+	RETURN(queue_task(s, t, NULL));
 }

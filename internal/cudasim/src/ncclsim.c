@@ -25,6 +25,7 @@
 #include <unistd.h>
 
 #include "cudasim.h"
+#include "numbers.h"
 
 typedef enum { OK, UNHANDLED_CUDA, SYSTEM, INTERNAL, ARGUMENT, USAGE, REMOTE, IN_PROGRESS } result_t;
 typedef enum { UINT8 = 1, FLOAT32 = 7, BFLOAT16 = 9 } type_t;
@@ -145,20 +146,6 @@ static bool barrier(comm_t *c) {
 	return true;
 }
 
-static float from_bf16(uint16_t v) {
-	uint32_t bits = (uint32_t)v << 16;
-	float f;
-	memcpy(&f, &bits, 4);
-	return f;
-}
-
-static uint16_t to_bf16(float f) { // rounds to the nearest, ties to even
-	uint32_t bits;
-	memcpy(&bits, &f, 4);
-	if (f != f) return (uint16_t)(bits >> 16 | 0x40);
-	return (uint16_t)((bits + 0x7fff + (bits >> 16 & 1)) >> 16);
-}
-
 // reduce adds up the values of all ranks in the order of the ranks, so all get
 // the same bits. For an average it scales them first.
 static void reduce(comm_t *c, void *to, size_t n, int type, int op) {
@@ -228,7 +215,6 @@ static void run(void *argument) {
 		if (c->aborted) memset(to, 0xDB, k->result_bytes); // the result of an aborted collective is garbage
 	}
 	c->running--;
-	free(k);
 }
 
 #define GROUP 256
@@ -270,10 +256,10 @@ static int connect_gpus(comm_t *c, const collective_t *k) {
 
 static int launch(collective_t *k) {
 	cudasim_range ranges[] = {{k->from, k->bytes, 0}, {k->to, k->result_bytes, 1}};
-	k->comm->running++;
-	if (!cudasim_enqueue(k->stream, kinds[k->call.kind], run, k, ranges, 2)) return OK;
-	k->comm->running--;
-	free(k);
+	comm_t *c = k->comm;
+	c->running++;
+	if (!cudasim_enqueue(k->stream, kinds[k->call.kind], NULL, run, k, ranges, 2)) return OK;
+	c->running--;
 	return UNHANDLED_CUDA;
 }
 
@@ -281,6 +267,7 @@ static int launch(collective_t *k) {
 // program queues before NCCL reports the end of that comes first.
 static void *issue_later(void *argument) {
 	group_t *g = argument;
+	cudasim_library_thread();
 	usleep((useconds_t)(g->of[0]->call.count * 7919 % 400)); // rarely at once
 	int result = cuCtxSetCurrent(g->context) ? UNHANDLED_CUDA : OK;
 	for (int i = 0; i < g->n; i++) {
@@ -318,6 +305,7 @@ static int issue(void) {
 static int collective(comm_t *c, kind_t kind, const void *from, void *to, size_t count, int type, int op, int root, void *stream) {
 	if (!c || !size_of(type) || root < 0 || root >= c->size || (op != SUM && op != AVG)) return ARGUMENT;
 	need_context(kinds[kind], c);
+	cudasim_never_captured(stream, kinds[kind]);
 	INJECT(kinds[kind]);
 	if (c->error == IN_PROGRESS) {
 		say(c->rank, "the last call on the communicator is still in progress: ask ncclCommGetAsyncError first");
@@ -348,21 +336,25 @@ static int collective(comm_t *c, kind_t kind, const void *from, void *to, size_t
 	} while (0)
 
 int ncclAllReduce(const void *from, void *to, size_t n, int type, int op, comm_t *c, void *stream) {
+	CUDASIM_LIBRARY_CALL;
 	if (!c) return ARGUMENT;
 	INSIDE(c, collective(c, ALL_REDUCE, from, to, n, type, op, 0, stream));
 }
 
 int ncclBroadcast(const void *from, void *to, size_t n, int type, int root, comm_t *c, void *stream) {
+	CUDASIM_LIBRARY_CALL;
 	if (!c) return ARGUMENT;
 	INSIDE(c, collective(c, BROADCAST, from, to, n, type, SUM, root, stream));
 }
 
 int ncclAllGather(const void *from, void *to, size_t n, int type, comm_t *c, void *stream) {
+	CUDASIM_LIBRARY_CALL;
 	if (!c) return ARGUMENT;
 	INSIDE(c, collective(c, ALL_GATHER, from, to, n, type, SUM, 0, stream));
 }
 
 int ncclGroupStart(void) {
+	CUDASIM_LIBRARY_CALL;
 	need_context(__func__, NULL);
 	INJECT("ncclGroupStart");
 	depth++;
@@ -370,6 +362,7 @@ int ncclGroupStart(void) {
 }
 
 int ncclGroupEnd(void) {
+	CUDASIM_LIBRARY_CALL;
 	need_context(__func__, NULL);
 	INJECT("ncclGroupEnd");
 	if (!depth) return USAGE;
@@ -377,21 +370,25 @@ int ncclGroupEnd(void) {
 }
 
 int ncclGetVersion(int *out) {
+	CUDASIM_LIBRARY_CALL;
 	*out = version();
 	return OK;
 }
 
 const char *ncclGetErrorString(int code) {
+	CUDASIM_LIBRARY_CALL;
 	static const char *const texts[] = {"no error", "unhandled cuda error", "unhandled system error", "internal error", "invalid argument", "invalid usage", "remote process exited or there was a network error", "NCCL operation in progress"};
 	return code >= 0 && code <= IN_PROGRESS ? texts[code] : "unknown result code";
 }
 
 const char *ncclGetLastError(comm_t *c) {
+	CUDASIM_LIBRARY_CALL;
 	(void)c;
 	return last_error;
 }
 
 int ncclGetUniqueId(unique_id *id) {
+	CUDASIM_LIBRARY_CALL;
 	need_context(__func__, NULL);
 	INJECT("ncclGetUniqueId");
 	int fd = memfd_create("ncclsim", MFD_CLOEXEC);
@@ -440,6 +437,7 @@ static int join(comm_t *c) {
 
 static void *join_later(void *argument) {
 	comm_t *c = argument;
+	cudasim_library_thread();
 	delay(c, "SIM_NCCL_SLOW_MS");
 	c->error = join(c);
 	return NULL;
@@ -454,6 +452,7 @@ typedef struct {
 } config_t;
 
 int ncclCommInitRankConfig(comm_t **out, int size, unique_id id, int rank, config_t *config) {
+	CUDASIM_LIBRARY_CALL;
 	if (size < 1 || size > RANKS || rank < 0 || rank >= size || !config || config->magic != 0xcafebeef || config->blocking) return ARGUMENT; // only communicators that don't block are simulated
 	need_context(__func__, NULL);
 	INJECT("ncclCommInitRankConfig");
@@ -472,6 +471,7 @@ int ncclCommInitRankConfig(comm_t **out, int size, unique_id id, int rank, confi
 }
 
 int ncclCommGetAsyncError(comm_t *c, int *error) {
+	CUDASIM_LIBRARY_CALL;
 	if (!c) return ARGUMENT;
 	need_context(__func__, c);
 	INJECT("ncclCommGetAsyncError");
@@ -499,6 +499,7 @@ static void settle(comm_t *c) {
 }
 
 int ncclCommFinalize(comm_t *c) {
+	CUDASIM_LIBRARY_CALL;
 	if (!c) return ARGUMENT;
 	need_context(__func__, c);
 	INJECT("ncclCommFinalize");
@@ -507,6 +508,7 @@ int ncclCommFinalize(comm_t *c) {
 }
 
 int ncclCommDestroy(comm_t *c) {
+	CUDASIM_LIBRARY_CALL;
 	if (!c) return ARGUMENT;
 	need_context(__func__, c);
 	INJECT("ncclCommDestroy");
@@ -516,6 +518,7 @@ int ncclCommDestroy(comm_t *c) {
 }
 
 int ncclCommAbort(comm_t *c) {
+	CUDASIM_LIBRARY_CALL;
 	if (!c) return ARGUMENT;
 	need_context(__func__, c);
 	if (c->inside) cudasim_report("abort: ncclCommAbort during another call on the communicator");

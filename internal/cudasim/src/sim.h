@@ -59,6 +59,23 @@ typedef struct pinned {
 
 typedef enum { COPY, SET, EVENT, WAIT, CALL } kind_t;
 
+// task_t is a copy, a fill, a kernel or a library call, with the arguments that
+// the program passed. Graphs and queued operations share it.
+typedef struct {
+	int references;
+	kind_t kind;
+	const char *what;
+	cudasim_range ranges[CUDASIM_RANGES]; // the device memory that it uses
+	int range_count;
+	size_t bytes;        // of a COPY or a SET
+	char *host;          // of a COPY: the side that isn't in ranges, if any
+	unsigned char value; // of a SET
+	void (*fn)(void *);  // of a CALL
+	void *argument;
+	void (*free_argument)(void *);
+	CUmodule module; // of a kernel
+} task_t;
+
 typedef struct operation {
 	struct operation *next;
 	kind_t kind;
@@ -77,6 +94,7 @@ typedef struct operation {
 	void (*fn)(void *); // of a CALL
 	void *argument;
 	CUevent event; // of an EVENT
+	task_t *task;  // that the operation runs, if any
 } operation_t;
 
 struct CUctx_st {
@@ -91,6 +109,7 @@ struct CUstream_st {
 	operation_t *first, **last;
 	uint64_t next, demanded; // numbers of operations: the next one, and the last that someone waits for
 	clock_vector clock;
+	struct graph *capture; // the capture in progress, if any
 };
 
 struct CUevent_st {
@@ -124,7 +143,7 @@ extern struct settings {
 	policy_t policy;
 	int delay; // the longest, in µs
 	bool abort;
-	bool clocks, guard, checksum, poison, leaks, handles, addresses, strict; // the detectors
+	bool clocks, guard, checksum, poison, leaks, handles, addresses, strict, capture; // the detectors
 } sim;
 
 // The state.
@@ -149,7 +168,8 @@ void trace(const char *name, uint64_t threads); // the lock must be held
 // memory.c
 extern bool has_refused_to_pin;
 memory_t *memory_of(uint64_t at, size_t bytes);
-void touch(CUstream s, operation_t *o, uint64_t at, size_t bytes, bool writes);
+bool is_pinned(const char *at, size_t bytes);
+void touch_task(CUstream s, operation_t *o, const task_t *t);
 void observed(void);
 void forget_device(int device);
 uint64_t checksum_of(const char *p, size_t n);
@@ -160,6 +180,22 @@ void stop_stream(CUstream s);
 operation_t *begin(CUstream s, kind_t kind, const char *what);
 void submit(CUstream s, operation_t *o);
 void sync_context(CUcontext c);
+task_t *new_task(kind_t kind, const char *what, const cudasim_range *ranges, int n);
+void start_task(CUstream s, task_t *t);
+void release_task(task_t *t);
+
+// graphs.c
+
+// queue_task starts a task or captures it, and releases the caller's reference.
+// shape is NULL for work that needs no warm-up before a capture.
+CUresult queue_task(CUstream s, task_t *t, const char *shape);
+// The next three functions report a call that a capture doesn't allow. The first
+// two are for calls that CUDA also rejects, and they invalidate the capture.
+CUresult forbid_on_capturing_thread(const char *name);
+CUresult forbid_on_capturing_stream(CUstream s, const char *name);
+void report_if_capturing(CUstream s, const char *name);
+void discard_capture(CUstream s);
+int forget_graphs(CUcontext c); // returns the number of graphs that were still alive
 
 #define MAX_PINNABLE (1ull << 40)
 
@@ -179,6 +215,15 @@ void sync_context(CUcontext c);
 		pthread_mutex_unlock(&lock); \
 		return r_;                   \
 	} while (0)
+#define CHECK(x)                    \
+	do {                            \
+		CUresult error_ = (x);      \
+		if (error_) RETURN(error_); \
+	} while (0)
+// BEGIN_UNCAPTURED replaces BEGIN in functions that allocate, free, wait for the GPU or query it.
+#define BEGIN_UNCAPTURED(name) \
+	BEGIN(name);               \
+	CHECK(forbid_on_capturing_thread(name))
 #define NEED_CONTEXT() \
 	if (!current) RETURN(CUDA_ERROR_INVALID_CONTEXT)
 

@@ -86,6 +86,7 @@ static void *work(void *argument) {
 		if (!s->first) s->last = &s->first;
 		slot_done[s->slot] = o->number;
 		stats.operations++;
+		if (o->task) release_task(o->task);
 		free(o);
 		pthread_cond_broadcast(&done_news);
 	}
@@ -97,6 +98,7 @@ static void *work(void *argument) {
 // stop_stream ends the thread after the operations in the queue. The handle is
 // never freed, so that a later use is noticed.
 void stop_stream(CUstream s) {
+	discard_capture(s);
 	s->alive = false;
 	s->stopping = true;
 	pthread_cond_broadcast(&s->news);
@@ -122,6 +124,34 @@ void submit(CUstream s, operation_t *o) {
 	*s->last = o;
 	s->last = &o->next;
 	pthread_cond_broadcast(&s->news);
+}
+
+// new_task returns a task with one reference. It omits empty ranges.
+task_t *new_task(kind_t kind, const char *what, const cudasim_range *ranges, int n) {
+	task_t *t = calloc(1, sizeof *t);
+	*t = (task_t){.references = 1, .kind = kind, .what = what, .free_argument = free};
+	for (int i = 0; i < n; i++)
+		if (ranges[i].bytes) t->ranges[t->range_count++] = ranges[i];
+	return t;
+}
+
+// start_task queues an operation that runs t, whose memory must be allocated.
+void start_task(CUstream s, task_t *t) {
+	operation_t *o = begin(s, t->kind, t->what);
+	o->task = t;
+	t->references++;
+	o->bytes = t->bytes;
+	o->value = t->value;
+	o->fn = t->fn;
+	o->argument = t->argument;
+	touch_task(s, o, t);
+	submit(s, o);
+}
+
+void release_task(task_t *t) {
+	if (--t->references) return;
+	t->free_argument(t->argument);
+	free(t);
 }
 
 static void sync_stream(CUstream s) {
@@ -176,9 +206,10 @@ CUresult cuStreamDestroy_v2(CUstream s) {
 }
 
 CUresult cuStreamSynchronize(CUstream s) {
-	BEGIN("cuStreamSynchronize");
+	BEGIN_UNCAPTURED("cuStreamSynchronize");
 	NEED_CONTEXT();
 	if (!stream_of(s)) RETURN(CUDA_ERROR_INVALID_HANDLE);
+	CHECK(forbid_on_capturing_stream(s, "cuStreamSynchronize"));
 	sync_stream(s);
 	observed();
 	RETURN(after_sync());
@@ -188,6 +219,7 @@ CUresult cuLaunchHostFunc(CUstream s, CUhostFn fn, void *argument) {
 	BEGIN("cuLaunchHostFunc");
 	NEED_CONTEXT();
 	if (!stream_of(s)) RETURN(CUDA_ERROR_INVALID_HANDLE);
+	report_if_capturing(s, "cuLaunchHostFunc");
 	operation_t *o = begin(s, CALL, "cuLaunchHostFunc");
 	o->fn = fn;
 	o->argument = argument;
@@ -195,24 +227,35 @@ CUresult cuLaunchHostFunc(CUstream s, CUhostFn fn, void *argument) {
 	RETURN(CUDA_SUCCESS);
 }
 
-int cudasim_enqueue(void *stream, const char *what, void (*fn)(void *), void *argument, const cudasim_range *ranges, int n) {
-	CUstream s = stream;
-	BEGIN(what);
-	NEED_CONTEXT();
-	if (!stream_of(s)) RETURN(CUDA_ERROR_INVALID_HANDLE);
-	for (int i = 0; i < n; i++)
-		if (ranges[i].bytes && !memory_of(ranges[i].at, ranges[i].bytes)) {
-			cudasim_report("bad address: %s uses 0x%llx+%zu, which isn't allocated device memory", what, (unsigned long long)ranges[i].at, ranges[i].bytes);
-			RETURN(CUDA_ERROR_INVALID_VALUE);
+// enqueue queues the task of a library call. The caller keeps its reference.
+static CUresult enqueue(CUstream s, task_t *t, const char *shape) {
+	CUresult injected = enter(t->what);
+	if (injected) return injected;
+	if (!current) return CUDA_ERROR_INVALID_CONTEXT;
+	if (!stream_of(s)) return CUDA_ERROR_INVALID_HANDLE;
+	for (const cudasim_range *r = t->ranges; r < t->ranges + t->range_count; r++)
+		if (!memory_of(r->at, r->bytes)) {
+			cudasim_report("bad address: %s uses 0x%llx+%zu, which isn't allocated device memory", t->what, (unsigned long long)r->at, r->bytes);
+			return CUDA_ERROR_INVALID_VALUE;
 		}
-	operation_t *o = begin(s, CALL, what);
-	o->fn = fn;
-	o->argument = argument;
-	for (int i = 0; i < n; i++)
-		if (ranges[i].bytes) touch(s, o, ranges[i].at, ranges[i].bytes, ranges[i].writes);
-	submit(s, o);
-	trace(what, 0);
-	RETURN(CUDA_SUCCESS);
+	if (!s->capture) trace(t->what, 0);
+	if (!shape) {
+		report_if_capturing(s, t->what);
+		start_task(s, t);
+		return CUDA_SUCCESS;
+	}
+	t->references++;
+	return queue_task(s, t, shape);
+}
+
+int cudasim_enqueue(void *stream, const char *what, const char *shape, void (*fn)(void *), void *argument, const cudasim_range *ranges, int n) {
+	task_t *t = new_task(CALL, what, ranges, n);
+	t->fn = fn;
+	t->argument = argument;
+	pthread_mutex_lock(&lock);
+	CUresult result = enqueue(stream, t, shape);
+	release_task(t);
+	RETURN(result);
 }
 
 // The API of events.
@@ -248,6 +291,7 @@ CUresult cuEventRecord(CUevent e, CUstream s) {
 	NEED_CONTEXT();
 	NEED_EVENT(e, "cuEventRecord");
 	if (!stream_of(s) || e->context != s->context) RETURN(CUDA_ERROR_INVALID_HANDLE);
+	report_if_capturing(s, "cuEventRecord");
 	operation_t *o = begin(s, EVENT, "cuEventRecord");
 	o->event = e;
 	e->recorded = true;
@@ -264,6 +308,7 @@ CUresult cuStreamWaitEvent(CUstream s, CUevent e, unsigned flags) {
 	NEED_CONTEXT();
 	NEED_EVENT(e, "cuStreamWaitEvent");
 	if (!stream_of(s)) RETURN(CUDA_ERROR_INVALID_HANDLE);
+	report_if_capturing(s, "cuStreamWaitEvent");
 	if (!e->recorded) RETURN(CUDA_SUCCESS);
 	operation_t *o = begin(s, WAIT, "cuStreamWaitEvent");
 	o->wait_slot = e->slot;
@@ -274,7 +319,7 @@ CUresult cuStreamWaitEvent(CUstream s, CUevent e, unsigned flags) {
 }
 
 CUresult cuEventQuery(CUevent e) {
-	BEGIN("cuEventQuery");
+	BEGIN_UNCAPTURED("cuEventQuery");
 	NEED_EVENT(e, "cuEventQuery");
 	if (!e->recorded) RETURN(CUDA_SUCCESS);
 	if (slot_done[e->slot] >= e->number) {
@@ -287,7 +332,7 @@ CUresult cuEventQuery(CUevent e) {
 }
 
 CUresult cuEventSynchronize(CUevent e) {
-	BEGIN("cuEventSynchronize");
+	BEGIN_UNCAPTURED("cuEventSynchronize");
 	NEED_EVENT(e, "cuEventSynchronize");
 	if (!e->recorded) RETURN(CUDA_SUCCESS);
 	clock_vector until = e->clock; // the event may be recorded again in the meantime
@@ -299,7 +344,7 @@ CUresult cuEventSynchronize(CUevent e) {
 }
 
 CUresult cuEventElapsedTime(float *milliseconds, CUevent from, CUevent to) {
-	BEGIN("cuEventElapsedTime");
+	BEGIN_UNCAPTURED("cuEventElapsedTime");
 	NEED_EVENT(from, "cuEventElapsedTime");
 	NEED_EVENT(to, "cuEventElapsedTime");
 	if (!from->timed || !to->timed || !from->recorded || !to->recorded) RETURN(CUDA_ERROR_INVALID_HANDLE);
