@@ -17,9 +17,9 @@ import (
 // d.closeMu is the lock that keeps other requests out, and d.pendingCopies has an entry for each copy that may still be
 // running. driver.Failed adds the name of the driver call to an error, and returns nil for nil.
 
-// Close waits for the work queued on the copy and compute streams, then destroys the streams and modules. It returns an
-// error if any resources have not been freed. Memory that is still allocated stays valid, and the GPU is released once
-// all of it is freed. Close may be called more than once.
+// Close waits for the work queued on the copy and compute streams, then destroys the streams, graphs and modules. It
+// returns an error if any resources have not been freed. Memory that is still allocated stays valid, and the GPU is
+// released once all of it is freed. Close may be called more than once.
 func (d *Device) Close() error {
 	d.closeMu.Lock()
 	firstCall := !d.closed
@@ -65,8 +65,8 @@ func (d *Device) freeResource(free func(t *Thread) error) error {
 	return nil
 }
 
-// finishClose frees the remaining CUDA streams and modules of a closed device. If no memory is still allocated, it also
-// releases the CUDA context and stops the device's OS thread. The returned error lists any leaked resources.
+// finishClose frees the remaining streams, graphs and modules of a closed device. If no memory is still allocated, it
+// also releases the CUDA context and stops the device's OS thread. The returned error lists any leaked resources.
 func (d *Device) finishClose() error {
 	err := d.doEvenIfClosed((*Thread).cleanUp)
 	if threadHasStopped := err == errClosed; threadHasStopped { // an earlier call has already released the GPU
@@ -82,13 +82,16 @@ func (d *Device) finishClose() error {
 	return d.stopIfUnused(leakErr)
 }
 
-// cleanUp frees the device's unused staging buffers and any CUDA streams and modules that the user left open. The
+// cleanUp frees the device's unused staging buffers and any streams, graphs and modules that the user left open. The
 // returned error lists the resources that the user leaked.
 func (t *Thread) cleanUp() error {
 	err := t.freeStagingBuffers()
 	err = errors.Join(err, t.d.allocations.leakError())
 	for s := range t.d.allocations.streams {
 		t.CloseStream(s)
+	}
+	for g := range t.d.allocations.graphs {
+		t.FreeGraph(g)
 	}
 	for m := range t.d.allocations.modules {
 		t.Unload(m)

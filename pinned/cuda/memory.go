@@ -113,10 +113,11 @@ type allocations struct {
 	device  map[uintptr]int // size of each GPU allocation, keyed by start address
 	streams map[Stream]bool
 	modules map[*Module]bool
+	graphs  map[*Graph]bool
 }
 
 func newAllocations() allocations {
-	return allocations{map[*byte]int{}, map[uintptr]int{}, map[Stream]bool{}, map[*Module]bool{}}
+	return allocations{map[*byte]int{}, map[uintptr]int{}, map[Stream]bool{}, map[*Module]bool{}, map[*Graph]bool{}}
 }
 
 // isDeviceMemory reports whether m lies entirely within a live GPU allocation.
@@ -142,11 +143,11 @@ func (a allocations) isPageLocked(b []byte) bool {
 
 // leakError returns an error that summarizes the remaining resources, or nil if there are none.
 func (a allocations) leakError() error {
-	if len(a.host)+len(a.device)+len(a.streams)+len(a.modules) == 0 {
+	if len(a.host)+len(a.device)+len(a.streams)+len(a.modules)+len(a.graphs) == 0 {
 		return nil
 	}
-	return fmt.Errorf("leaked %d host allocations (%d bytes), %d device allocations (%d bytes), %d streams and %d modules",
-		len(a.host), sumSizes(a.host), len(a.device), sumSizes(a.device), len(a.streams), len(a.modules))
+	return fmt.Errorf("leaked %d host allocations (%d bytes), %d device allocations (%d bytes), %d streams, %d graphs and %d modules",
+		len(a.host), sumSizes(a.host), len(a.device), sumSizes(a.device), len(a.streams), len(a.graphs), len(a.modules))
 }
 
 func sumSizes[K comparable](sizes map[K]int) (n int) {
