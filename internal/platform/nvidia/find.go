@@ -16,8 +16,11 @@ func NCCL() []string { return libraryCandidates("SHARDFEED_NCCL", "libnccl.so.2"
 
 // CuBLAS returns the library names and paths to try when loading cuBLAS, in order of preference.
 func CuBLAS() []string {
-	return libraryCandidates("SHARDFEED_CUBLAS", "libcublas.so.12", "libcublas.so.13", "libcublas.so.11")
+	return libraryCandidates(cuBLASVariable, "libcublas.so.12", "libcublas.so.13", "libcublas.so.11")
 }
+
+// CuDNN returns the library names and paths to try when loading cuDNN, in order of preference.
+func CuDNN() []string { return libraryCandidates(cuDNNVariable, "libcudnn.so.9") }
 
 // libraryDirs lists glob patterns for library directories, relative to a search root. Each pip package for CUDA 12
 // has a separate directory, such as nvidia/cublas, while most packages for CUDA 13 share nvidia/cu13. conda uses lib.

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"os"
 	"strings"
 	"unsafe"
 
@@ -29,32 +28,23 @@ var blasFunctions = []string{"cublasCreate_v2", "cublasDestroy_v2", "cublasSetSt
 // open loads the first cuBLAS library that initializes successfully, and binds it to t's compute stream. If there is
 // none, or SHARDFEED_CUBLAS is "none", matrix multiplication falls back to the slower gemm kernel.
 func (b *blas) open(t *cuda.Thread) error {
-	override := os.Getenv("SHARDFEED_CUBLAS")
-	if override == "none" {
-		return nil
-	}
-	var firstErr error
-	for _, path := range nvidia.CuBLAS() {
-		library, err := nvidia.Open(path, blasFunctions...)
-		if err != nil {
-			if override != "" || !nvidia.IsNotInstalled(path, err) {
-				firstErr = cmp.Or(firstErr, err)
-			}
-			continue
-		}
+	var closeErr error
+	err := nvidia.LoadCuBLAS(blasFunctions, func(library *nvidia.Library) error {
 		*b = blas{library: library, one: 1}
-		if err = b.createHandle(t); err == nil {
-			return nil
+		err := b.createHandle(t)
+		if err != nil {
+			closeErr = errors.Join(closeErr, b.close())
 		}
-		firstErr = cmp.Or(firstErr, fmt.Errorf("failed to initialize library %s: %w", path, err))
-		if err := b.close(); err != nil {
-			return errors.Join(firstErr, err)
-		}
+		return err
+	})
+	if closeErr != nil {
+		return errors.Join(err, closeErr)
 	}
-	if firstErr != nil {
+	isExpected := errors.Is(err, nvidia.ErrDisabled) || errors.Is(err, nvidia.ErrNotInstalled)
+	if err != nil && !isExpected {
 		slog.Warn(fmt.Sprintf("cuBLAS is unavailable, so matrix multiplication will be slow: %v; "+
 			"set SHARDFEED_CUBLAS to the path of a library that is compatible with the driver and the GPU, "+
-			"or to none to silence this warning", firstErr))
+			"or to none to silence this warning", err))
 	}
 	return nil
 }
