@@ -104,7 +104,7 @@ install_gcsfuse() {
 }
 
 # install_nvidia unpacks NVIDIA's compilers and headers, and prints their directory. They are kept outside the Python
-# test environment, and the NCCL and cuBLAS libraries are omitted, so that no test finds a real library.
+# test environment, and the NCCL, cuBLAS and cuDNN libraries are omitted, so that no test finds a real library.
 install_nvidia() {
 	local folder=${bin%/*}/nvidia
 	# The requirements file is copied last. If the copy is missing, an earlier run was interrupted.
@@ -122,6 +122,26 @@ install_nvidia() {
 		cp .ci/nvidia.txt "$folder/installed"
 	fi
 	echo "$folder/nvidia"
+}
+
+# install_cudnn unpacks the parts of the real cuDNN that check descriptors, and prints the path of libcudnn.so.9. Only a
+# nightly step needs them, because the download has 500 MB.
+install_cudnn() {
+	local folder=${bin%/*}/cudnn version=9.30.0.48
+	# This file is created last. If it is missing, an earlier run was interrupted.
+	if ! [ -e "$folder/installed-$version" ]; then
+		rm -rf "$folder"
+		[ -x "$python" ] || python=python3
+		"$python" -m pip download -q --no-deps --only-binary :all: -d "$folder/wheels" "nvidia-cudnn-cu13==$version" >&2
+		"$python" - "$folder" "$folder"/wheels/*.whl <<-'EOF'
+			import sys, zipfile
+			names = [f"nvidia/cudnn/lib/libcudnn{part}.so.9" for part in ("", "_cnn", "_graph", "_ops")]
+			zipfile.ZipFile(sys.argv[2]).extractall(sys.argv[1], names)
+		EOF
+		rm -r "$folder/wheels"
+		touch "$folder/installed-$version"
+	fi
+	echo "$folder/nvidia/cudnn/lib/libcudnn.so.9"
 }
 
 # install_embeddings fetches the model and ONNX Runtime for the tests of examples/embeddings, and prints their directory.
@@ -156,6 +176,7 @@ fake-gcs-server) install_go github.com/fsouza/fake-gcs-server v1.56.1 ;;
 azurite) install_azurite ;;
 gcsfuse) install_gcsfuse ;;
 nvidia) install_nvidia ;;
+cudnn) install_cudnn ;;
 embeddings) install_embeddings ;;
-*) echo "usage: .ci/install.sh system [all]|python|downloads|versitygw|fake-gcs-server|azurite|gcsfuse|nvidia|embeddings" >&2 && exit 2 ;;
+*) echo "usage: .ci/install.sh system [all]|python|downloads|versitygw|fake-gcs-server|azurite|gcsfuse|nvidia|cudnn|embeddings" >&2 && exit 2 ;;
 esac

@@ -51,6 +51,7 @@ func (p *plan) testGPUs() {
 	p.addAfterBuild(step{name: "gpu-vet", command: prefix + "go vet" + tagged, inputs: isBuildInput})
 	p.addAfterBuild(step{name: "gpu-staticcheck", command: prefix + ".ci/staticcheck" + tagged, inputs: isBuildInput})
 	p.compareWithNVIDIA()
+	p.testRealCuDNN()
 }
 
 // compareWithNVIDIA queues steps that use NVIDIA's compilers and headers to verify the parts of the GPU code that the
@@ -66,4 +67,13 @@ func (p *plan) compareWithNVIDIA() {
 		s.needs = []string{install}
 		p.addAfterBuild(s)
 	}
+}
+
+// testRealCuDNN queues a nightly step in which NVIDIA's cuDNN checks the descriptors that the trainer builds.
+func (p *plan) testRealCuDNN() {
+	const install, pkg = "install-cudnn", "./trainer/cuda/internal/cudnn"
+	p.add(step{name: install, command: ".ci/install.sh cudnn", optional: "the check with NVIDIA's cuDNN"}.withPhase(phaseSerialFirst).nightlyOnly())
+	s := uncachedGoTest("gpu-cudnn", `library=$(.ci/install.sh cudnn) && go test `+pkg+` -run RealLibrary -cudnn "$library"`, isBuildInput)
+	s.needs = []string{install}
+	p.addAfterBuild(s.nightlyOnly())
 }

@@ -27,6 +27,7 @@ const prelude = `
 #include <tuple>
 #include <cublas_v2.h>
 #include <cuda.h>
+#include <cudnn.h>
 #include <nccl.h>
 
 template <class R, class... A> std::tuple<A...> parameters(R (*)(A...));
@@ -47,7 +48,7 @@ template <class T, size_t size> constexpr bool points_to() {
 `
 
 var (
-	nvidiaName = regexp.MustCompile(`^((cu|cublas|nccl)[A-Z]|(CU|CUDA|CUBLAS)_)\w+$`)
+	nvidiaName = regexp.MustCompile(`^(((cu|cublas|cudnn|nccl)[A-Z]|(CU|CUDA|CUBLAS|CUDNN)_)\w+|M(AJ|IN)OR_VERSION)$`)
 	callByName = regexp.MustCompile(`\b(Call|call|invoke|Text)$`)
 	goSizes    = types.SizesFor("gc", "amd64")
 )
@@ -120,6 +121,7 @@ func (a *assertions) addCall(call *ast.CallExpr, name string) {
 			if address, ok := node.(*ast.UnaryExpr); ok && address.Op == token.AND {
 				if variable := a.info.TypeOf(address.X); variable != nil {
 					a.add(argument, "points_to<PARAMETER(%s, %d), %d>()", name, i, goSizes.Sizeof(variable))
+					a.addFields(argument, name, i, variable)
 				}
 			}
 		}
@@ -135,16 +137,19 @@ func (a *assertions) addSignature(call *ast.CallExpr, name string) {
 		parameter := parameters.At(i).Type()
 		a.add(call, "sizeof(PARAMETER(%s, %d)) == %d", name, i, goSizes.Sizeof(parameter))
 		if pointer, ok := parameter.(*types.Pointer); ok {
-			if record, ok := pointer.Elem().Underlying().(*types.Struct); ok {
-				a.addFields(call, fmt.Sprintf("std::remove_pointer_t<PARAMETER(%s, %d)>", name, i), record)
-			}
+			a.addFields(call, name, i, pointer.Elem())
 		}
 	}
 }
 
-// addFields adds assertions that each field of a Go struct has the same offset and size as in the C struct typeInC.
-// The C struct may have additional fields at the end.
-func (a *assertions) addFields(at ast.Node, typeInC string, record *types.Struct) {
+// addFields adds assertions that each field of variable, if it is a struct, has the same offset and size as in the C
+// struct that parameter i of the named function points to. The C struct may have additional fields at the end.
+func (a *assertions) addFields(at ast.Node, name string, i int, variable types.Type) {
+	record, ok := variable.Underlying().(*types.Struct)
+	if !ok || record.NumFields() == 1 { // a struct with one field wraps a handle
+		return
+	}
+	typeInC := fmt.Sprintf("std::remove_pointer_t<PARAMETER(%s, %d)>", name, i)
 	var fields []*types.Var
 	for field := range record.Fields() {
 		fields = append(fields, field)
@@ -165,7 +170,7 @@ func (a *assertions) parse(t *testing.T, path string, source any) *ast.File {
 
 func (a *assertions) compile() (string, error) {
 	cmd := exec.Command("g++", "-std=c++23", "-w", "-fsyntax-only", "-fno-diagnostics-show-caret", "-x", "c++", "-")
-	for _, name := range []string{"cuda_runtime", "cuda_nvcc", "cuda_cccl", "nccl", "cublas"} {
+	for _, name := range []string{"cuda_runtime", "cuda_nvcc", "cuda_cccl", "nccl", "cublas", "cudnn_jit"} {
 		cmd.Args = append(cmd.Args, "-I"+filepath.Join(*nvidiaFolder, name, "include"))
 	}
 	cmd.Stdin = strings.NewReader(prelude + a.String())
@@ -181,8 +186,8 @@ func newAssertions(t *testing.T) *assertions {
 	return &assertions{files: token.NewFileSet()}
 }
 
-// The Go calls to the CUDA driver, NCCL and cuBLAS match the declarations in NVIDIA's headers, and so does every
-// constant whose comment gives its NVIDIA name. The functions are looked up by name at run time, so no compiler
+// The Go calls to the CUDA driver, NCCL, cuBLAS and cuDNN match the declarations in NVIDIA's headers, and so does
+// every constant whose comment gives its NVIDIA name. The functions are looked up by name at run time, so no compiler
 // checks these calls, and the simulator could contain the same mistake as the bindings.
 func TestBindingsMatchNVIDIAHeaders(t *testing.T) {
 	a := newAssertions(t)
@@ -204,8 +209,9 @@ func TestBindingsMatchNVIDIAHeaders(t *testing.T) {
 		}
 	}
 	for _, want := range []string{
-		"COUNT(cuLaunchKernel)", "COUNT(ncclAllReduce)", "COUNT(cublasSgemm_v2)", "::blocking",
+		"COUNT(cuLaunchKernel)", "COUNT(ncclAllReduce)", "COUNT(cublasCreate_v2)", "::blocking",
 		"points_to<PARAMETER(cuMemAlloc_v2, 0)", "CU_STREAM_NON_BLOCKING ==", "ncclBfloat16 ==",
+		"COUNT(cuGraphLaunch)", "COUNT(cudnnConvolutionBackwardFilter)", "::mathType", "CUDNN_FMA_MATH ==", "MAJOR_VERSION ==",
 	} {
 		if !strings.Contains(a.String(), want) {
 			t.Errorf("no assertion has %q, so this test overlooks a part of the binding", want)
@@ -227,6 +233,8 @@ func TestWrongBindingsFailToCompileAgainstHeaders(t *testing.T) {
 		{`lib.Call("ncclCommInitRank", 0, 1, 2, 3)`, "mistake4.go"},
 		{`lib.Call("cuMemFree", 0)`, "mistake5.go"},
 		{`lib.Call("cublasNothing")`, "cublasNothing"},
+		{`var result struct{ status, algo int32; time float32; memory uint64; determinism, mathType int32; reserved [3]int32 }
+			lib.Call("cudnnGetConvolutionForwardAlgorithm_v7", 0, 0, 0, 0, 0, 1, 0, &result)`, "mistake7.go"},
 	}
 	for i, m := range mistakes {
 		a.addPackage(a.parse(t, fmt.Sprintf("mistake%d.go", i), "package p\nfunc f() {\n"+m.code+"\n}"))
