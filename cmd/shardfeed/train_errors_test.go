@@ -123,6 +123,7 @@ func TestTrainRejectsInvalidFlags(t *testing.T) {
 		says   []string
 	}{
 		{trainArgs(data, "--model", "rnn"), 2, []string{"--model", "mlp, cnn"}},
+		{trainArgs(data, "--precision", "float16"), 2, []string{"--precision", "float16", "tf32, float32, bfloat16"}},
 		{trainArgs(data, "--optimizer", "lion"), 2, []string{"--optimizer", "sgd, adamw"}},
 		{trainArgs(data, "--schedule", "linaer"), 2, []string{"--schedule", "cosine"}},
 		{trainArgs(data, "--non-finite", "ignore"), 2, []string{"--non-finite", "fail, skip"}},
@@ -202,6 +203,7 @@ func TestTrainWithManuallyStartedRanks(t *testing.T) {
 	}{
 		{nil, ""},
 		{[]string{"--steps", "4"}, "rank 1 has --steps 4, but rank 0 has --steps 5"},
+		{[]string{"--precision", "float32"}, "rank 1 has --precision float32, but rank 0 has --precision tf32"},
 		{[]string{"--samples-log", logs}, "rank 1 has --samples-log: true, but rank 0 has --samples-log: false"},
 		{[]string{"--checkpoint", used, "--resume"}, "rank 1 has a checkpoint after update 3 (evaluated: true), but rank 0 has no checkpoint"},
 	} {

@@ -35,6 +35,9 @@ func (o *options) savedOptions() map[string]string {
 	if !o.dropLast {                 // the key is stored only by runs that use the flag
 		delete(options, "drop-last")
 	}
+	if o.precision == precisions[0] { // likewise, the key is stored only if it is not the default
+		delete(options, "precision")
+	}
 	if o.dataRules.version != "" {
 		options[dataVersionOption] = o.dataRules.version
 	}

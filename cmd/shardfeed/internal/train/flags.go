@@ -27,6 +27,7 @@ type options struct {
 	seed        uint64
 
 	model               string
+	precision           string
 	dropout             float64
 	syncBN              bool
 	freeze              string
@@ -92,12 +93,14 @@ func (o *options) addDataFlags(f *pflag.FlagSet) {
 }
 
 func (o *options) addTrainingFlags(f *pflag.FlagSet) {
-	cli.OneOfVar(f, &o.model, "model", "model", models)
+	cli.OneOfVar(f, &o.model, "model", "model (resnet is a small one for CPUs)", models)
+	cli.OneOfVar(f, &o.precision, "precision", "number format on GPUs (tf32 lets convolutions use tensor cores; "+
+		"bfloat16 is mixed precision, and requires a GPU)", precisions)
 	f.IntVar(&o.epochs, "epochs", 4, "number of passes over the training data")
 	f.IntVar(&o.steps, "steps", 0, "stop after this many optimizer steps, including those before resuming (0 means no limit)")
 	cli.OneOfVar(f, &o.optimizer, "optimizer", "optimizer", optimizers)
-	f.Float64Var(&o.lr, "lr", 0, "learning rate (0 means 0.002 for adamw, 0.04 for sgd with --model cnn, "+
-		"and 0.2 for sgd with other models)")
+	f.Float64Var(&o.lr, "lr", 0, "learning rate (0 means 0.002 for adamw; for sgd, it means 0.04 with --model cnn, "+
+		"0.05 with resnet18 or resnet34, and 0.2 with other models)")
 	cli.OneOfVar(f, &o.schedule, "schedule", "learning rate schedule (step divides the rate by 10 after each third of the run)", schedules)
 	f.IntVar(&o.warmup, "warmup", 0, "number of optimizer steps of learning rate warmup before the schedule starts")
 	f.Float64Var(&o.momentum, "momentum", 0.9, "momentum factor for sgd")

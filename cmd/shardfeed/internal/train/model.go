@@ -18,35 +18,37 @@ const (
 	minCNNImageSize = 16  // minimum height and width of images for nn.CNN
 )
 
-// Allowed values for --model, --optimizer, --schedule, --non-finite and --grad-dtype. The first value in each list is
-// the default.
+// Allowed values for --model, --precision, --optimizer, --schedule, --non-finite and --grad-dtype. The first value in
+// each list is the default.
 var (
-	models     = []string{"mlp", "cnn", "resnet"}
+	models     = []string{"mlp", "cnn", "resnet", "resnet18", "resnet34"}
+	precisions = []string{"tf32", "float32", "bfloat16"}
 	optimizers = []string{"sgd", "adamw"}
 	schedules  = []string{"linear", "cosine", "step", "constant"}
 	policies   = []string{"fail", "skip"}
 	dtypes     = []string{"float32", "bfloat16"}
 )
 
+// convolutionalModels contains the constructor of each model other than mlp.
+var convolutionalModels = map[string]func(channels, height, width, classes int) []nn.Layer{
+	"cnn": nn.CNN, "resnet": nn.SmallResNet, "resnet18": nn.ResNet18, "resnet34": nn.ResNet34,
+}
+
 // buildNetwork returns the layers of the selected model, sized for the images in set. group is only used with
 // --syncbn.
 func (o *options) buildNetwork(set *imagePipeline, group trainer.AllGatherer) (net []nn.Layer, err error) {
-	switch o.model {
-	case "mlp":
+	if o.model == "mlp" {
 		net = nn.MLP(batch.Field{Shape: set.shape}.Values(), hiddenUnits, o.classes)
-	case "cnn", "resnet":
+	} else {
 		channels, height, width, err := o.imageDimensions(set.shape)
-		switch {
-		case err != nil:
+		if err != nil {
 			return nil, fmt.Errorf("%s: %w", set.path, err)
-		case o.model == "resnet":
-			net = nn.SmallResNet(channels, height, width, o.classes)
-		case min(height, width) < minCNNImageSize:
+		}
+		if o.model == "cnn" && min(height, width) < minCNNImageSize {
 			return nil, fmt.Errorf("%s: image size %d×%d is too small for --model cnn, "+
 				"which requires at least %d×%d; use --model mlp", set.path, height, width, minCNNImageSize, minCNNImageSize)
-		default:
-			net = nn.CNN(channels, height, width, o.classes)
 		}
+		net = convolutionalModels[o.model](channels, height, width, o.classes)
 	}
 	if o.dropout > 0 { // before the last layer
 		net = slices.Insert(net, len(net)-1, nn.Layer(&nn.Dropout{P: o.dropout}))
@@ -134,15 +136,16 @@ func (o *options) ddpConfig(choice device.Choice) trainer.Config {
 	}
 	for _, name := range []string{
 		"epochs", "steps", "global-batch", "tail", "dropout", "syncbn", "optimizer", "lr", "schedule", "warmup",
-		"momentum", "nesterov", "weight-decay", "clip-norm", "clip-value", "grad-dtype",
+		"momentum", "nesterov", "weight-decay", "clip-norm", "clip-value", "grad-dtype", "precision",
 	} {
 		cfg.MustMatch = append(cfg.MustMatch, "--"+name+" "+o.flagValues[name])
 	}
 	return cfg
 }
 
-// defaultLearningRates holds the default value of --lr for each combination of optimizer and model.
+// defaultLearningRates holds the default value of --lr for each combination of optimizer and model. The rate
+// for sgd with resnet18 and resnet34 is torchvision's, which is 0.1 for 256 samples, scaled to the default batch size.
 var defaultLearningRates = map[string]string{
-	"sgd mlp": "0.2", "sgd cnn": "0.04", "sgd resnet": "0.2",
-	"adamw mlp": "0.002", "adamw cnn": "0.002", "adamw resnet": "0.002",
+	"sgd mlp": "0.2", "sgd cnn": "0.04", "sgd resnet": "0.2", "sgd resnet18": "0.05", "sgd resnet34": "0.05",
+	"adamw mlp": "0.002", "adamw cnn": "0.002", "adamw resnet": "0.002", "adamw resnet18": "0.002", "adamw resnet34": "0.002",
 }

@@ -43,7 +43,7 @@ func (o *options) runRank(ctx context.Context) (err error) {
 }
 
 func (o *options) deviceConfig() device.Config {
-	return device.Config{Device: o.device, Timeout: o.timeout, GradDtype: o.gradDtype, BindCPUs: o.bindCPUs, Quiet: o.json}
+	return device.Config{Device: o.device, Timeout: o.timeout, GradDtype: o.gradDtype, Precision: o.precision, BindCPUs: o.bindCPUs, Quiet: o.json}
 }
 
 // train trains a model and prints the summary.

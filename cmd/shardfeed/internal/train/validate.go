@@ -60,7 +60,8 @@ func (o *options) validate() error {
 		}
 	}
 	rejectIf(o.nesterov && (o.momentum == 0 || o.optimizer != "sgd"), "--nesterov requires --optimizer sgd and a positive --momentum")
-	rejectIf(o.syncBN && o.model == "mlp", "--syncbn requires --model cnn or resnet; model %s has no batch norm layers", o.model)
+	rejectIf(o.syncBN && o.model == "mlp", "--syncbn requires --model cnn, resnet, resnet18 or resnet34; "+
+		"model %s has no batch norm layers", o.model)
 	rejectIf(o.checkpoint == "" && (o.resume || o.checkpointEvery > 0), "--resume and --checkpoint-every require --checkpoint DIR")
 	if o.compare == "" {
 		rejectIf(o.out != "", "--out requires --compare")

@@ -36,6 +36,14 @@ func (d *Flag) Set(name string) error {
 // mayUseGPUs reports whether d allows training on GPUs. "auto" does so only in builds with the cuda tag.
 func (d Flag) mayUseGPUs() bool { return d == "cuda" || d == "auto" && backend.DefaultGPU }
 
+// whyNoGPUs returns the reason for training on CPUs if d does not allow GPUs.
+func (d Flag) whyNoGPUs() string {
+	if d == "cpu" {
+		return "--device cpu"
+	}
+	return "GPUs are only used with --device cuda"
+}
+
 // SuggestCUDA prints a hint about --device cuda if "auto" means CPU in this build but an NVIDIA driver is installed.
 // It does not initialize the driver, which can take seconds.
 func (d Flag) SuggestCUDA() {
@@ -64,11 +72,8 @@ func (c Choice) Kind() string {
 // Choose selects the device for a job with worldSize ranks, of which localRanks run on this machine. If "auto" allows
 // GPUs, it selects them provided that each rank can have one and, for multiple ranks, NCCL is available.
 func (d Flag) Choose(localRanks, worldSize int) (Choice, error) {
-	if d == "cpu" {
-		return Choice{Reason: "--device cpu"}, nil
-	}
 	if !d.mayUseGPUs() {
-		return Choice{Reason: "GPUs are only used with --device cuda"}, nil
+		return Choice{Reason: d.whyNoGPUs()}, nil
 	}
 	n, err := countGPUs()
 	if err == nil && localRanks > n {
