@@ -64,6 +64,30 @@ func TestHashCodesAreUnchanged(t *testing.T) {
 	})
 }
 
+// Since v0.13.0, the spellings of a whole number or a boolean in a CSV cell share one hash code. The codes stay the same,
+// whether they come from the file or from that release's index.
+func TestHashCodesOfCSVCellsAreUnchanged(t *testing.T) {
+	const content = "row,user\n0,12\n1,12.0\n2, 12\n3,true\n4,True\n5,FALSE\n6,007\n7,12.5\n8,ada\n"
+	types := map[string]string{"user": "hash:1000000007"}
+	codes := func(t *testing.T, path string, types map[string]string) []string {
+		return []string{fmt.Sprint(batch.Append[int64](nil, readAll(t, path, shards.Options{Types: types}).Column("user")))}
+	}
+	forReleasesSince(t, fourteenth, func(t *testing.T, r release) {
+		file, index := r.path("indexes/spellings.csv"), r.path("indexes/spellings.index")
+		if r.isRecording() {
+			writeFiles(t, r.path("indexes"), map[string]string{"spellings.csv": content})
+			_, err := shards.WriteIndex(file, index, shards.IndexOptions{Options: shards.Options{Types: types, Cache: t.TempDir()}})
+			check(t, err)
+		}
+		want := r.fixtureLines(t, "csv-hash-codes.txt", codes(t, file, types))
+		for name, got := range map[string][]string{"the file": codes(t, file, types), "the index": codes(t, index, nil)} {
+			if !slices.Equal(got, want) {
+				t.Errorf("the codes of %s are %v, want %v", name, got, want)
+			}
+		}
+	})
+}
+
 // Releases up to v0.11.0 did not split at tabs with this separator. A later index causes no warning about that.
 func TestOldIndexSplitsAtWhitespace(t *testing.T) {
 	forReleasesSince(t, thirteenth, func(t *testing.T, r release) {

@@ -44,11 +44,12 @@ var (
 	eleventh   = release{"02f6dc86", "testdata/02f6dc86"}
 	twelfth    = release{"500c0aa8", "testdata/500c0aa8"}
 	thirteenth = release{"6d3368fa", "testdata/6d3368fa"}
+	fourteenth = release{"61f0fdf4e", "testdata/61f0fdf4e"}
 
-	releases = []release{first, second, third, fourth, fifth, sixth, seventh, eighth, ninth, tenth, eleventh, twelfth, thirteenth}
+	releases = []release{first, second, third, fourth, fifth, sixth, seventh, eighth, ninth, tenth, eleventh, twelfth, thirteenth, fourteenth}
 
 	// partialBaselines lists the releases whose fixtures cover only the formats that they introduced.
-	partialBaselines = []release{eighth, ninth, tenth, eleventh, twelfth, thirteenth}
+	partialBaselines = []release{eighth, ninth, tenth, eleventh, twelfth, thirteenth, fourteenth}
 )
 
 // forReleasesSince runs test as a subtest for the release oldest, and for every later release that has a complete set

@@ -29,12 +29,6 @@ import (
 	"github.com/shardfeed/shardfeed/internal/testsupport/needs"
 )
 
-// withdrawnPackages lists the packages of the last release that are no longer public. No guide used them, so their
-// Examples are not checked.
-var withdrawnPackages = []string{
-	"bench/workload", "pinned/cuda/inventory", "pinned/devicetest", "python", "shards/upload", "trainer/ranks/grouptest",
-}
-
 func TestExamplesOfLastReleaseCompile(t *testing.T) {
 	needsCompiler(t)
 	forReleases(t, releases[len(releases)-1:], func(t *testing.T, r release) {
@@ -93,7 +87,7 @@ func compileErrors(t *testing.T, programs fs.FS) (errs []error) {
 	positions := token.NewFileSet()
 	packages, imports := map[string][]*ast.File{}, map[string]bool{}
 	check(t, fs.WalkDir(programs, ".", func(name string, entry fs.DirEntry, err error) error {
-		if err != nil || entry.IsDir() || slices.Contains(withdrawnPackages, path.Dir(name)) {
+		if err != nil || entry.IsDir() {
 			return err
 		}
 		if isBuilt, err := target.MatchFile(path.Split(name)); !isBuilt { // it needs a build tag, such as mpi

@@ -50,11 +50,7 @@ func TestCursorsWithoutFingerprintResume(t *testing.T) {
 	files := pipeline.Files(dir, floats)
 	selected := []int{35, 2, 2, 17, 18, 0, 9, 30, 31, 11, 12, 25, 26, 4, 5, 20}
 	weighted := func([]int) (sampler.Order, error) { return sampler.Weighted(slices.Repeat([]float64{1, 0, 3}, 12), 24) }
-	cases := []struct {
-		name string
-		data pipeline.Dataset
-		cfg  pipeline.Config
-	}{
+	cases := []cursorCase{
 		{"Config.Select", files, pipeline.Config{Select: selected}},
 		{"Config.Select with accumulation", files, pipeline.Config{Select: selected, Accumulation: 2}},
 		{"Config.Sampler", files, pipeline.Config{Sampler: weighted}},
@@ -64,70 +60,93 @@ func TestCursorsWithoutFingerprintResume(t *testing.T) {
 		{"stream of hash codes", pipeline.Stream(dir, pipeline.Streaming{Options: hashed, Window: 10}), pipeline.Config{}},
 		{"stream of floats", pipeline.Stream(dir, pipeline.Streaming{Options: floats, Window: 10}), pipeline.Config{}},
 	}
-	forReleases(t, []release{thirteenth}, func(t *testing.T, r release) {
-		open := func(data pipeline.Dataset, cfg pipeline.Config) *pipeline.Pipeline {
-			cfg.GlobalBatch, cfg.Seed, cfg.Cache = 4, 5, t.TempDir()
-			cfg.Warn = func(string) {}
-			p, err := data.Open(t.Context(), cfg)
-			check(t, err)
-			t.Cleanup(func() { p.Close() })
-			return p
-		}
-		var cursors []string
-		for _, c := range cases {
-			cursor, _ := readSteps(t, open(c.data, c.cfg), sampler.Cursor{}, 2)
-			text, err := json.Marshal(cursor)
-			check(t, err)
-			cursors = append(cursors, string(text))
-		}
-		var got []string
-		for i, text := range r.fixtureLines(t, "unmarked-cursors.jsonl", cursors) {
-			var saved sampler.Cursor
-			check(t, json.Unmarshal([]byte(text), &saved))
-			_, rows := readSteps(t, open(cases[i].data, cases[i].cfg), saved, 9)
-			got = append(got, cases[i].name+":"+rows)
-		}
-		r.checkFixture(t, "unmarked-cursors.txt", got)
-	})
+	forReleases(t, []release{thirteenth}, func(t *testing.T, r release) { r.checkCursors(t, "unmarked-cursors", cases) })
+}
+
+// cursorCase is a pipeline whose cursor a release has saved.
+type cursorCase struct {
+	name string
+	data pipeline.Dataset
+	cfg  pipeline.Config
+}
+
+func (c cursorCase) open(t *testing.T) *pipeline.Pipeline {
+	c.cfg.GlobalBatch, c.cfg.Seed, c.cfg.Cache = 4, 5, t.TempDir()
+	c.cfg.Warn = func(string) {}
+	p, err := c.data.Open(t.Context(), c.cfg)
+	check(t, err)
+	t.Cleanup(func() { p.Close() })
+	return p
+}
+
+// checkCursors resumes each case from the cursor in the fixture name.jsonl, and compares the rows that follow with
+// name.txt. It returns the cursors.
+func (r release) checkCursors(t *testing.T, name string, cases []cursorCase) []sampler.Cursor {
+	var current []string
+	for _, c := range cases {
+		cursor, _ := readSteps(t, c.open(t), sampler.Cursor{}, 2)
+		text, err := json.Marshal(cursor)
+		check(t, err)
+		current = append(current, string(text))
+	}
+	saved := make([]sampler.Cursor, len(cases))
+	var got []string
+	for i, text := range r.fixtureLines(t, name+".jsonl", current) {
+		check(t, json.Unmarshal([]byte(text), &saved[i]))
+		_, rows := readSteps(t, cases[i].open(t), saved[i], 9)
+		got = append(got, cases[i].name+":"+rows)
+	}
+	r.checkFixture(t, name+".txt", got)
+	return saved
 }
 
 func TestResultsWithUnrecordedOptionsResume(t *testing.T) {
 	dir := writeReadings(t)
-	run := func(t *testing.T, out string, stop int) (steps []int, err error) {
-		cfg := pipeline.Config{GlobalBatch: 12, Order: "sequential"}
-		cfg.Options = shards.Options{Columns: []string{"tokens"}, MaxLength: 2, Cache: t.TempDir(), Warn: func(string) {}}
-		data, err := pipeline.Open(t.Context(), dir, cfg)
-		check(t, err)
-		defer data.Close()
-		err = results.Write(t.Context(), out, data, results.Config{Fingerprint: "model"}, func(_ context.Context, b *batch.Batch) ([]int, error) {
-			if b.Index == stop {
-				return nil, errInterrupted
-			}
-			steps = append(steps, b.Index)
-			return slices.Clone(b.Samples), nil
-		})
-		return steps, err
-	}
-	forReleases(t, []release{thirteenth}, func(t *testing.T, r release) {
-		const name = "results/with-options"
-		if r.isRecording() {
-			if _, err := run(t, r.path(name), 1); !errors.Is(err, errInterrupted) {
-				t.Fatalf("the job returned %v, want %v", err, errInterrupted)
-			}
-		}
-		out := r.copyFixtureDir(t, name)
-		if steps, err := run(t, out, -1); err != nil || !slices.Equal(steps, []int{1, 2}) {
-			t.Errorf("the job processed the steps %v and returned %v, want the steps 1 and 2", steps, err)
-		}
-		got := strings.Fields(readText(t, filepath.Join(out, "rank-0.jsonl")))
-		if want := indexesUpTo(36); fmt.Sprint(got) != fmt.Sprint(want) {
-			t.Errorf("the results are %v, want %v", got, want)
-		}
-	})
+	forReleases(t, []release{thirteenth}, func(t *testing.T, r release) { r.checkTruncatedResults(t, dir) })
 }
 
-// The weights in this checkpoint were trained on booleans that were divided by 255, and with that release's dropout
-// masks. The losses show that a resumed run keeps both.
+// truncatedResults is the fixture of a job that writeTruncatedResults has left after its first step.
+const truncatedResults = "results/with-options"
+
+// writeTruncatedResults runs a job over the readings in dir, with their tokens cut to maxLength, and interrupts it at
+// the step stop. It returns the steps that it has processed.
+func writeTruncatedResults(t *testing.T, dir, out string, maxLength, stop int) (steps []int, err error) {
+	cfg := pipeline.Config{GlobalBatch: 12, Order: "sequential"}
+	cfg.Options = shards.Options{Columns: []string{"tokens"}, MaxLength: maxLength, Cache: t.TempDir(), Warn: func(string) {}}
+	data, err := pipeline.Open(t.Context(), dir, cfg)
+	check(t, err)
+	defer data.Close()
+	err = results.Write(t.Context(), out, data, results.Config{Fingerprint: "model"}, func(_ context.Context, b *batch.Batch) ([]int, error) {
+		if b.Index == stop {
+			return nil, errInterrupted
+		}
+		steps = append(steps, b.Index)
+		return slices.Clone(b.Samples), nil
+	})
+	return steps, err
+}
+
+// checkTruncatedResults checks that the release's interrupted job over the readings in dir resumes at its second step.
+func (r release) checkTruncatedResults(t *testing.T, dir string) {
+	const maxLength = 2
+	if r.isRecording() {
+		if _, err := writeTruncatedResults(t, dir, r.path(truncatedResults), maxLength, 1); !errors.Is(err, errInterrupted) {
+			t.Fatalf("the job returned %v, want %v", err, errInterrupted)
+		}
+	}
+	out := r.copyFixtureDir(t, truncatedResults)
+	if steps, err := writeTruncatedResults(t, dir, out, maxLength, -1); err != nil || !slices.Equal(steps, []int{1, 2}) {
+		t.Errorf("the job processed the steps %v and returned %v, want the steps 1 and 2", steps, err)
+	}
+	got := strings.Fields(readText(t, filepath.Join(out, "rank-0.jsonl")))
+	if want := indexesUpTo(36); fmt.Sprint(got) != fmt.Sprint(want) {
+		t.Errorf("the results are %v, want %v", got, want)
+	}
+}
+
+// The weights of v0.12.0 were trained on booleans that were divided by 255. Those of v0.13.0 were trained on 0 and 1,
+// and its checkpoint has the markers for that and for dropout. The losses show that a resumed run keeps the inputs and
+// the dropout masks of its release.
 func TestCheckpointWithBooleansAndDropoutResumes(t *testing.T) {
 	table, err := shards.Open(writeReadings(t), shards.Options{Columns: []string{"flag", "label"}, Cache: t.TempDir()})
 	check(t, err)
@@ -154,7 +173,7 @@ func TestCheckpointWithBooleansAndDropoutResumes(t *testing.T) {
 		}).Wait())
 		return losses
 	}
-	forReleases(t, []release{thirteenth}, func(t *testing.T, r release) {
+	forReleases(t, []release{thirteenth, fourteenth}, func(t *testing.T, r release) {
 		if r.isRecording() {
 			train(t, r.path("checkpoint"), 4)
 		}

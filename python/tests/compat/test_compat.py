@@ -20,11 +20,12 @@ import shardfeed
 
 FIXTURES = pathlib.Path(__file__).parents[3] / "internal/compat/testdata"
 LATER_RELEASES = (
-    "462510b 332288a 39bebf54 0c057455 71d2427d 4b2b8afc 6d25c446 58873604 930686b6 02f6dc86 500c0aa8 6d3368fa"
+    "462510b 332288a 39bebf54 0c057455 71d2427d 4b2b8afc 6d25c446 58873604 930686b6 02f6dc86 500c0aa8 6d3368fa "
+    "61f0fdf4e"
 ).split()
 RELEASES = {"082d2ce": FIXTURES, **{commit: FIXTURES / commit for commit in LATER_RELEASES}}
 # These releases recorded only the formats that no earlier release had stored.
-PARTIAL = ["6d25c446", "58873604", "930686b6", "02f6dc86", "500c0aa8", "6d3368fa"]
+PARTIAL = ["6d25c446", "58873604", "930686b6", "02f6dc86", "500c0aa8", "6d3368fa", "61f0fdf4e"]
 # These releases recorded shard boundaries, and saved states for each sampling order.
 WITH_ORDERS = ["082d2ce", "332288a", "39bebf54", "0c057455", "71d2427d", "4b2b8afc"]
 ORDERS = {

@@ -37,12 +37,13 @@ NAMES = {
     "0c057455": "kept kept-stream with-all-ranks".split(),
     "6d25c446": "auto auto-dataloader stateful resumed-stateful drop-bad dropped with-read-ahead".split(),
     "930686b6": "shared-list shared-slice shared-dict shared-dataloader recovering recovering-stateful".split(),
+    "61f0fdf4e": "marked moved".split(),
 }
 WITHOUT_PICKLES = ["02f6dc86", "500c0aa8", "6d3368fa"]  # these releases added no class that users pickle
 # The library that each pickle needs, if any.
 LIBRARIES = {
     **dict.fromkeys("list dataloader resumed-dataloader auto-dataloader stateful resumed-stateful".split(), "torch"),
-    **dict.fromkeys("shared-dataloader recovering recovering-stateful".split(), "torch"),
+    **dict.fromkeys("shared-dataloader recovering recovering-stateful moved".split(), "torch"),
     "with-jax": "jax",
 }
 
@@ -168,6 +169,14 @@ def make_shared_and_recovering():
     }
 
 
+def make_marked_and_moved():
+    """Return Loaders to pickle that cover the marks of a training loop, and the history of moves to a device."""
+    return {
+        "marked": started(Loader("rows.jsonl", 4, seed=3, pad={"tokens": 0}, as_="numpy")),
+        "moved": started(Loader(list(range(9)), 2, num_workers=0, device="cpu")),
+    }
+
+
 def summary(value):
     """Convert a row, batch or other object to built-in types for comparison."""
     if isinstance(value, dict):
@@ -282,6 +291,8 @@ if __name__ == "__main__":
             objects |= make_auto_and_stateful()
         if release in since("930686b6"):
             objects |= make_shared_and_recovering()
+        if release in since("61f0fdf4e"):
+            objects |= make_marked_and_moved()
         for name, value in objects.items():
             pickled = pickle.dumps(value, 2)
             cases[name] = (

@@ -23,7 +23,7 @@ accelerate = pytest.importorskip("accelerate")
 lightning = pytest.importorskip("lightning")
 
 sys.path.append(str(pathlib.Path(__file__).parents[1] / "compat"))
-from test_compat import RELEASES, record, released_case, since  # noqa: E402
+from test_compat import RELEASES, all_since, record, released_case, since  # noqa: E402
 
 EPOCHS, BATCHES = 3, 4
 ROWS = range(2 * BATCHES)
@@ -65,7 +65,8 @@ CASES = {
     "fabric-within-an-epoch": (set_up_fabric, make_loader, 6),
     "fabric-between-epochs": (set_up_fabric, make_dataloader, 8),
 }
-pytestmark = [pytest.mark.parametrize("release", since("6d25c446")), pytest.mark.parametrize("name", CASES)]
+RECORDED = [*since("6d25c446"), "61f0fdf4e"]  # the latter added the data and the epoch to the progress
+pytestmark = [pytest.mark.parametrize("release", RECORDED), pytest.mark.parametrize("name", CASES)]
 
 
 def train(release, name, resume_at=None):
@@ -98,8 +99,13 @@ def test_exact_resume_does_not_warn(release, name):
     assert train(release, name, resume_at=CASES[name][2]) == released_case("progress", release, name)["rows"]
 
 
-def test_resume_in_an_earlier_epoch_warns(release, name):
-    with pytest.warns(UserWarning, match="loader's position"):
+def test_resume_in_an_earlier_epoch_is_reported(release, name):
+    """The resume fails if the progress proves it wrong. Older progress lacks that proof, and causes a warning."""
+    if release in all_since("61f0fdf4e"):
+        report = pytest.raises(ValueError, match="loader's position")
+    else:
+        report = pytest.warns(UserWarning, match="loader's position")
+    with report:
         train(release, name, resume_at=CASES[name][2] - BATCHES)
 
 

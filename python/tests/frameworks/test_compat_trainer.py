@@ -12,6 +12,7 @@ import json
 import sys
 import tempfile
 from collections.abc import Iterator
+from contextlib import AbstractContextManager
 from pathlib import Path
 from typing import Any
 
@@ -24,12 +25,13 @@ accelerate = pytest.importorskip("accelerate")
 transformers = pytest.importorskip("transformers")
 
 sys.path.append(str(Path(__file__).parents[1] / "compat"))
-from test_compat import record, released_case, since
+from test_compat import all_since, record, released_case, since
 
 EPOCHS, BATCHES = 3, 4
 FILE = "shardfeed_loaders_0.json"
 SAVED_STEPS = {"within-an-epoch": 5, "between-epochs": 8}
-pytestmark = [pytest.mark.parametrize("release", since("58873604")), pytest.mark.parametrize("name", SAVED_STEPS)]
+RECORDED = [*since("58873604"), "61f0fdf4e"]  # the latter added the data and the epoch to the progress
+pytestmark = [pytest.mark.parametrize("release", RECORDED), pytest.mark.parametrize("name", SAVED_STEPS)]
 
 
 class HiddenLoader(torch.utils.data.IterableDataset):
@@ -92,8 +94,14 @@ def test_exact_resume_does_not_warn(tmp_path: Path, checkpoint: str, release: st
     assert train(tmp_path, SAVED_STEPS[name] // BATCHES, checkpoint) == released_case("trainer", release, name)["rows"]
 
 
-def test_resume_in_an_earlier_epoch_warns(tmp_path: Path, checkpoint: str, name: str) -> None:
-    with pytest.warns(shardfeed.ResumeWarning, match="loader's position"):
+def test_resume_in_an_earlier_epoch_is_reported(tmp_path: Path, checkpoint: str, release: str, name: str) -> None:
+    """The resume fails if the progress proves it wrong, which it can since v0.13.0. Otherwise it causes a warning."""
+    report: AbstractContextManager[object]
+    if release in all_since("61f0fdf4e") and name == "within-an-epoch":
+        report = pytest.raises(ValueError, match="loader's position")
+    else:
+        report = pytest.warns(shardfeed.ResumeWarning, match="loader's position")
+    with report:
         train(tmp_path, SAVED_STEPS[name] // BATCHES - 1, checkpoint)
 
 
