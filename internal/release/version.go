@@ -3,4 +3,4 @@ package release
 
 // Version is the version of shardfeed's Go module and command. It must match python/shardfeed/_version.py, because
 // the Python package rejects a command of a different version.
-const Version = "v0.13.0"
+const Version = "v0.14.0"

@@ -3,4 +3,4 @@
 Change it together with internal/release/version.go. A Go test checks that the two agree.
 """
 
-__version__ = "0.13.0"
+__version__ = "0.14.0"
