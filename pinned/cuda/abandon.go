@@ -24,13 +24,13 @@ func (d *Device) checkAbandoned() error {
 	}
 }
 
-// send passes request to the device thread, unless the device is abandoned first.
-func (d *Device) send(request func()) error {
+// send sends value to the channel, unless d is abandoned first.
+func send[T any](d *Device, channel chan<- T, value T) error {
 	if err := d.checkAbandoned(); err != nil {
 		return err
 	}
 	select {
-	case d.requests <- request:
+	case channel <- value:
 		return nil
 	case <-d.abandoned:
 		return d.abandonErr

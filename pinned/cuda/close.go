@@ -50,7 +50,7 @@ func (t *Thread) drain() error {
 	return cmp.Or(copyStreamErr, computeStreamErr, copyErr)
 }
 
-// freeResource calls free on the device's dedicated OS thread to release a resource. If the device was already
+// freeResource calls free to release a resource. If the device was already
 // closed and that was its last resource, it also releases the CUDA context.
 func (d *Device) freeResource(free func(t *Thread) error) error {
 	if err := d.doEvenIfClosed(free); err != nil {

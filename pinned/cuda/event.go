@@ -1,9 +1,7 @@
 package cuda
 
 import (
-	"cmp"
 	"context"
-	"runtime"
 	"slices"
 	"time"
 
@@ -11,8 +9,8 @@ import (
 	"github.com/shardfeed/shardfeed/pinned/cuda/internal/driver"
 )
 
-// Most driver calls run on the device thread, a dedicated OS thread. Device.Do runs a function there, and passes it
-// a Thread. Calls that may block use runBlockingCall instead.
+// Most driver calls are made by a function that Device.Do or Device.Queue runs, and passes a Thread
+// to. Calls that may block use runBlockingCall instead.
 //
 // driver.Failed adds the name of the driver call to an error, and returns nil for nil.
 
@@ -89,7 +87,7 @@ func (t *Thread) Done(e *Event) (bool, error) {
 	return err == nil, err
 }
 
-// Await submits GPU work and waits for it to finish. It calls queue on the device's dedicated OS thread; queue must
+// Await submits GPU work and waits for it to finish. It calls queue as [Device.Do] does; queue must
 // enqueue the work and return an event recorded after it. Await waits for that event and then releases it.
 func (d *Device) Await(ctx context.Context, queue func(t *Thread) (*Event, error)) error {
 	var end *Event
@@ -148,8 +146,7 @@ func (d *Device) Elapsed(from, to *Event) (time.Duration, error) {
 }
 
 // runBlockingCall runs f in a new goroutine with the CUDA context made current, and returns a channel that receives its
-// error. Unlike a function passed to Do, f may block. This also avoids the cost of switching to the device's dedicated
-// thread.
+// error. Unlike a function passed to Do, f may block.
 func (d *Device) runBlockingCall(f func() error) <-chan error {
 	result := make(chan error, 1)
 	// Close sets d.closed under the lock d.closeMu, and then waits for the goroutines in d.blockingCalls. Holding the
@@ -164,16 +161,6 @@ func (d *Device) runBlockingCall(f func() error) <-chan error {
 		result <- err
 		return result
 	}
-	d.blockingCalls.Go(func() {
-		runtime.LockOSThread()
-		defer runtime.UnlockOSThread()
-		if err := cu.SetCurrentContext(d.context); err != nil {
-			result <- driver.Failed("cuCtxSetCurrent", err)
-			return
-		}
-		err := f()
-		detachErr := cu.SetCurrentContext(cu.CUContext{}) // other goroutines will reuse this thread
-		result <- cmp.Or(err, driver.Failed("cuCtxSetCurrent", detachErr))
-	})
+	d.blockingCalls.Go(func() { result <- d.withContext(f) })
 	return result
 }
