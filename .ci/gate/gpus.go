@@ -33,7 +33,7 @@ func (p *plan) testGPUs() {
 			p.addAfterBuild(s)
 		}
 		test("", "2", "", gpuPackages)
-		test("-command", "2", "-run GPU ", "./cmd/shardfeed")
+		test("-command", "2", "-run GPU ", "./cmd/shardfeed ./internal/compat")
 		test("-chain", "3", "", "./examples/chain ./examples/tutorial")
 	}
 	// The example of docs/guides/gpu-go.md orders streams itself, so it runs with every policy.

@@ -16,7 +16,8 @@ import (
 
 const (
 	simulatorSource = "../../internal/cudasim/src"
-	kernelsPTX      = "../../trainer/cuda/internal/kernels/kernels.ptx"
+	kernelsPTX      = "../../trainer/cuda/internal/kernels/float32.ptx"
+	bfloat16PTX     = "../../trainer/cuda/internal/kernels/bfloat16.ptx"
 )
 
 // copyWithReplacements copies file into dir, applying the old, new string pairs to its contents, and returns the path
@@ -51,7 +52,7 @@ func buildFaultyGPULibraries(t *testing.T) []string {
 			t.Fatalf("%v\n%s", err, out)
 		}
 	}
-	compile("libcuda.so.1", simulatorSource+"/memory.c",
+	compile("libcuda.so.1", simulatorSource+"/memory.c", simulatorSource+"/graphs.c",
 		copyWithReplacements(t, dir, simulatorSource+"/driver.c", starts, starts+`if (getenv("STARTS")) write(open(getenv("STARTS"), O_WRONLY | O_APPEND), "x", 1);`),
 		copyWithReplacements(t, dir, simulatorSource+"/streams.c",
 			copies, copies+`if (getenv("BAD_COPY") && o->bytes > 5000000 && strstr(o->what, "HtoD")) ((char *)o->to)[5000000] ^= 1;`,
@@ -100,9 +101,10 @@ func TestDoctorDetectsGPUFaults(t *testing.T) {
 			t.Errorf("status %d\n%s", status, out)
 		}
 		ptx, err := os.ReadFile(kernelsPTX)
-		entries := regexp.MustCompile(`\.entry (\w+)`).FindAllStringSubmatch(string(ptx), -1)
-		if len(entries) == 0 {
-			t.Fatal("no kernels:", err)
+		more, moreErr := os.ReadFile(bfloat16PTX)
+		entries := regexp.MustCompile(`\.entry (\w+)`).FindAllStringSubmatch(string(ptx)+string(more), -1)
+		if err != nil || moreErr != nil || len(entries) == 0 {
+			t.Fatal("no kernels:", err, moreErr)
 		}
 		for _, entry := range entries {
 			if !strings.Contains(stderr, " "+entry[1]+"\n") {
@@ -129,12 +131,13 @@ func TestDoctorDetectsGPUFaults(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		// The first add instruction is in the gemm kernel, which training does not use when cuBLAS is available.
-		before, _, _ := strings.Cut(string(ptx), "add.f32")
+		// Training does not use the gemm kernel when cuBLAS is available.
+		_, gemm, _ := strings.Cut(string(ptx), ".entry gemm(")
+		before, _, _ := strings.Cut(gemm, "add.f32")
 		cmd := exec.Command("../../internal/cudasim/run", "shardfeed", "doctor", "--gpus")
 		cmd.Env = append(os.Environ(), "SIM_DEVICES=1", "SIM_PTX="+copyWithReplacements(t, t.TempDir(), kernelsPTX, before+"add.f32", before+"sub.f32"))
 		out, err := cmd.CombinedOutput()
-		if cmd.ProcessState.ExitCode() != 1 || !strings.Contains(string(out), "kernels: gemm: mismatch at index 0") {
+		if cmd.ProcessState.ExitCode() != 1 || !strings.Contains(string(out), "unfold and gemm failed: mismatch at index 0") {
 			t.Errorf("%v\n%s", err, out)
 		}
 	})
@@ -158,6 +161,10 @@ func TestDoctorDetectsGPUFaults(t *testing.T) {
 		{"no kernel loads", 2, noPTX, "doctor --gpus", 1, "PTX"},
 		{"plain doctor loads a kernel", 1, noPTX, "doctor --need gpu", 1, "PTX"},
 		{"plain doctor finds all", 2, nil, "doctor --need gpu,nccl,cublas", 0, "ok cublas 12.4"},
+		{"plain doctor finds cuDNN", 1, nil, "doctor --need cudnn", 0, "ok cudnn 9."},
+		{"a V100", 1, []string{"SIM_CAPABILITY=70"}, "doctor --gpus", 0, "bfloat16 was not tested: gpu: the precision bfloat16 requires compute capability 8.0"},
+		{"no cuDNN", 1, []string{"SHARDFEED_CUDNN=none"}, "doctor --gpus", 0, "all results in float32, tf32 match the CPU"},
+		{"cuDNN refuses some shapes", 1, []string{"SIM_CUDNN_REFUSE=strided"}, "doctor --gpus", 0, "all results in float32, tf32, bfloat16 match the CPU"},
 		{"a wrong path of cuBLAS", 1, []string{"SHARDFEED_CUBLAS=/nowhere"}, "doctor --need cublas", 1, "/nowhere"},
 	} {
 		t.Run(c.name, func(t *testing.T) {

@@ -23,31 +23,35 @@ func TestResumeFromOldCheckpoint(t *testing.T) {
 	forReleasesSince(t, first, testResumeFromOldCheckpoint)
 }
 
-func testResumeFromOldCheckpoint(t *testing.T, r release) {
+// checkpointRun returns the run whose checkpoint each release has saved, with dir as its checkpoint directory.
+func (r release) checkpointRun(t *testing.T, dir string) loop.Run {
 	table, err := shards.Open(r.path("shards"), shards.Options{Columns: []string{"image", "label"}})
 	check(t, err)
-	defer table.Close()
+	t.Cleanup(func() { table.Close() })
+	return loop.Run{
+		Data:       table,
+		Order:      sampler.Distributed{Global: 4, Seed: 7},
+		Epochs:     3,
+		Model:      &nn.Classifier{Net: nn.MLP(4, 8, 3)},
+		Optimizer:  &optim.AdamW{LR: optim.Constant(0.05)},
+		Checkpoint: dir,
+		Keep:       1,
+		Resume:     true,
+		Log:        slog.New(slog.DiscardHandler),
+	}
+}
+
+func testResumeFromOldCheckpoint(t *testing.T, r release) {
 	train := func(dir string, updates int) (steps, losses []string) {
-		check(t, local.Spawn(t.Context(), 2, func(ctx context.Context, group *local.Group) error {
-			_, err := loop.Run{
-				Data:       table,
-				Order:      sampler.Distributed{Global: 4, Seed: 7},
-				Epochs:     3,
-				MaxUpdates: updates,
-				Model:      &nn.Classifier{Net: nn.MLP(4, 8, 3)},
-				Optimizer:  &optim.AdamW{LR: optim.Constant(0.05)},
-				Checkpoint: dir,
-				Keep:       1,
-				Resume:     true,
-				Log:        slog.New(slog.DiscardHandler),
-				OnStep: func(s loop.Step) error {
-					if group.Rank() == 1 {
-						steps = append(steps, fmt.Sprintf("epoch %d, step %d: %v", s.Epoch, s.Index, s.Samples))
-						losses = append(losses, fmt.Sprintf("%.6f", s.Loss))
-					}
-					return nil
-				},
-			}.Train(ctx, group)
+		runs := []loop.Run{r.checkpointRun(t, dir), r.checkpointRun(t, dir)}
+		runs[0].MaxUpdates, runs[1].MaxUpdates = updates, updates
+		runs[1].OnStep = func(s loop.Step) error {
+			steps = append(steps, fmt.Sprintf("epoch %d, step %d: %v", s.Epoch, s.Index, s.Samples))
+			losses = append(losses, fmt.Sprintf("%.6f", s.Loss))
+			return nil
+		}
+		check(t, local.Spawn(t.Context(), len(runs), func(ctx context.Context, group *local.Group) error {
+			_, err := runs[group.Rank()].Train(ctx, group)
 			return err
 		}).Wait())
 		return steps, losses

@@ -74,7 +74,7 @@ var (
 	mayUnsafe = []string{
 		"batch", "internal/cudasim", "internal/files/mmap", "internal/platform/affinity", "internal/testsupport/faildisk",
 		"pinned", "pinned/cuda", "pinned/cuda/internal/cu", "pinned/cuda/internal/driver", "shards/images", "shards/images/internal/kerneltest", "internal/storage/cpucache", "internal/storage/ipcfile", "internal/storage/strips",
-		"trainer/cuda/internal/kernels", "trainer/cuda/nccl/internal/comm", "trainer/nn/internal/gemm",
+		"trainer/cuda/internal/cudnn", "trainer/cuda/internal/kernels", "trainer/cuda/nccl/internal/comm", "trainer/nn/internal/gemm",
 		"trainer/ranks/local/internal/arena", "trainer/ranks/local/internal/barrier", "trainer/ranks/local/internal/shm",
 		"trainer/ranks/mpi/internal/comm",
 	}

@@ -75,6 +75,25 @@ func (l *Dropout) countEarlierSiblings(p *Pass) (n uint64) {
 
 // Mask sets mask to the factors of a row's values in training.
 func (l *Dropout) Mask(p *Pass, row int, mask []float32) {
+	var bits rand.PCG
+	bits.Seed(l.MaskSeed(p, row))
+	limit, scale := l.Threshold()
+	for i := range mask {
+		mask[i] = 0
+		if bits.Uint64()>>32 >= limit {
+			mask[i] = scale
+		}
+	}
+}
+
+// Threshold describes a mask for implementations on other devices. A value is multiplied by scale if the high 32 bits
+// of its random number are at least limit, and by 0 otherwise.
+func (l *Dropout) Threshold() (limit uint64, scale float32) {
+	return uint64(l.P * (1 << 32)), float32(1 / (1 - l.P))
+}
+
+// MaskSeed returns the seed of the [rand.PCG] that generates one random number for each value of a row.
+func (l *Dropout) MaskSeed(p *Pass, row int) (high, low uint64) {
 	seed, samples := p.masks.Source(p.Seed, p.Samples)
 	sample := row
 	if samples != nil {
@@ -89,15 +108,7 @@ func (l *Dropout) Mask(p *Pass, row int, mask []float32) {
 	if isRandom := l.P > 0 && l.P < 1; isRandom {
 		l.repeats.observe(row, binary.BigEndian.Uint64(sum[:]))
 	}
-	var bits rand.PCG
-	bits.Seed(binary.BigEndian.Uint64(sum[:]), binary.BigEndian.Uint64(sum[8:]))
-	limit, scale := uint64(l.P*(1<<32)), float32(1/(1-l.P)) // a value is kept if its 32 random bits are at least limit
-	for i := range mask {
-		mask[i] = 0
-		if bits.Uint64()>>32 >= limit {
-			mask[i] = scale
-		}
-	}
+	return binary.BigEndian.Uint64(sum[:]), binary.BigEndian.Uint64(sum[8:])
 }
 
 // Backward returns dy times the factors of the last Forward.

@@ -154,11 +154,6 @@ static int multiply(handle_t *h, const char *name, product_t p) {
 	return cudasim_enqueue(h->stream, name, shape, run, queued, ranges, 4) ? EXECUTION_FAILED : SUCCESS;
 }
 
-int cublasSgemm_v2(handle_t *h, int ta, int tb, int m, int n, int k, const float *alpha, uint64_t a, int lda, uint64_t b, int ldb, const float *beta, uint64_t c, int ldc) {
-	CUDASIM_LIBRARY_CALL;
-	return multiply(h, "cublasSgemm", (product_t){m, n, k, *alpha, *beta, {a, 4, lda, ta}, {b, 4, ldb, tb}, {c, 4, ldc, 0}, {}});
-}
-
 int cublasGemmEx(handle_t *h, int ta, int tb, int m, int n, int k, const float *alpha, uint64_t a, int a_type, int lda, uint64_t b, int b_type, int ldb,
 	const float *beta, uint64_t c, int c_type, int ldc, int compute_type, int algorithm) {
 	CUDASIM_LIBRARY_CALL;

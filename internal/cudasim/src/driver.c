@@ -584,7 +584,7 @@ CUresult cuLaunchKernel(CUfunction f, unsigned gx, unsigned gy, unsigned gz, uns
 	cudasim_range ranges[CUDASIM_RANGES];
 	int n = 0;
 	pthread_mutex_unlock(&lock); // pack calls cudasim_host
-	void *arguments = f->kernel->pack(params, ranges, &n);
+	void *arguments = f->kernel->pack(params, (cudasim_dim){gx, gy, gz}, ranges, &n);
 	pthread_mutex_lock(&lock);
 	if (!inside(name, ranges, n)) {
 		free(arguments);

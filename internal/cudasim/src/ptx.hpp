@@ -1,7 +1,7 @@
 // The instructions of PTX that the kernels use, for the code that ptx.awk
 // writes. If a new kernel needs another one, add it here.
 #pragma once
-#include <cstdio>
+#include <cmath>
 
 #include "kernel.hpp"
 
@@ -61,8 +61,10 @@ OP(mul, T, a * b)
 OP(mul_rn, T, a * b)
 OP(mul_lo, T, a * b)
 OP(mul_wide, u64, (u64)a * (u64)b)
+OP(mul_hi, T, (std::conditional_t<std::is_signed_v<T>, __int128, unsigned __int128>)a * b >> 8 * sizeof a)
 OP(mad_lo, T, a * b + c)
 OP(fma_rn, T, std::fma(a, b, c))
+OP(ex2_approx_ftz, T, std::exp2(a))
 OP(div, T, a / b)
 OP(div_rn, T, a / b)
 OP(rem, T, a % b)
@@ -89,6 +91,9 @@ OP(setp_lt, pred, a < b)
 OP(setp_le, pred, a <= b)
 OP(setp_gt, pred, a > b)
 OP(setp_ge, pred, a >= b)
+OP(setp_neu, pred, a != b)
+OP(setp_gtu, pred, !(a <= b))
+OP(setp_ltu, pred, !(a >= b))
 OP(setp_leu, pred, !(a > b))
 OP(setp_geu, pred, !(a < b))
 OP(setp_nan, pred, std::isunordered(a, b))
@@ -96,6 +101,14 @@ OP(setp_num, pred, !std::isunordered(a, b))
 
 template <class To, class From> INLINE reg op_cvt(reg x) { return bits((To)value<From>(x)); }
 template <class To, class From> INLINE reg op_cvt_rn(reg x) { return op_cvt<To, From>(x); }
+template <class To, class From> INLINE reg op_cvt_sat(reg x) { return bits<To>(value<From>(x) > 0 ? std::min<From>(value<From>(x), 1) : 0); }
+
+// The mode rm rounds down.
+template <class T> INLINE reg op_fma_rm(reg x, reg y, reg z) {
+	const long double exact = (long double)value<T>(x) * value<T>(y) + value<T>(z);
+	const T nearest = exact;
+	return bits(nearest > exact ? std::nextafter(nearest, -INFINITY) : nearest);
+}
 
 // The approximate reciprocal has only the high half of a double. An exact one
 // would hide a fault in the instructions that refine it.
@@ -112,28 +125,62 @@ INLINE void split_halves(reg &low, reg &high, reg x) {
 	high = x >> 32;
 }
 
-[[noreturn]] __attribute__((noinline)) static void misaligned() {
-	fputs("cudasim: a kernel uses a misaligned address\n", stderr);
-	abort();
+// bfi inserts the low bits of x into y, at a position and with a length.
+template <class T> INLINE reg op_bfi(reg x, reg y, reg position, reg length) {
+	const T mask = (((T)1 << length) - 1) << position;
+	return ((T)y & ~mask) | ((T)x << position & mask);
 }
 
-// memory returns the value at an address. The host would accept a misaligned
-// one, but a GPU doesn't.
-template <class T> INLINE T &memory(reg address) {
-	if (address % sizeof(T)) misaligned();
-	return *(T *)address;
+// prmt selects four bytes of x and y, each by four bits of selector. The highest of those repeats the byte's sign.
+template <class T> INLINE reg op_prmt(reg x, reg y, reg selector) {
+	u32 result = 0;
+	for (int i = 0; i < 4; i++, selector >>= 4) {
+		const s8 byte = join_halves(x, y) >> 8 * (selector & 7);
+		result |= (u32)(u8)(selector & 8 ? byte >> 7 : byte) << 8 * i;
+	}
+	return result;
 }
 
-template <class T> INLINE reg op_ld_global(reg address) { return bits(memory<T>(address)); }
-template <class T> INLINE void op_st_global(reg address, reg x) { memory<T>(address) = value<T>(x); }
+INLINE u32 round_to_bfloat16(u32 x) { return std::isnan(value<f32>(x)) ? 0x7fff : (x + 0x7fff + (x >> 16 & 1)) >> 16; }
 
-// Threads run one after the other, so atomic instructions need no lock.
-#define ATOMIC(name)                                                          \
-	template <class T> INLINE reg op_atom_global_##name(reg address, reg x) { \
-		const reg old = op_ld_global<T>(address);                             \
-		op_st_global<T>(address, op_##name<T>(old, x));                       \
-		return old;                                                           \
+template <class T> INLINE reg op_cvt_rn_bf16x2(reg high, reg low) { return round_to_bfloat16(high) << 16 | round_to_bfloat16(low); }
+
+// Each of the next functions returns the host's address for an access in one kind of memory. The host would accept a
+// misaligned address, but a GPU doesn't.
+
+__attribute__((noinline)) static char *global_address(const Thread &thread, reg address, size_t bytes, bool writes) {
+	if (address % bytes) fail(thread, "uses a misaligned address");
+	for (int i = 0; i < thread.launch->range_count; i++) {
+		const cudasim_range &r = thread.launch->ranges[i];
+		if (address >= r.at && address + bytes <= r.at + r.bytes && writes <= r.writes) return (char *)address;
+	}
+	fail(thread, writes ? "writes memory that its USES line does not list" : "reads memory that its USES line does not list");
+}
+
+INLINE char *global_nc_address(const Thread &thread, reg address, size_t bytes, bool) { return global_address(thread, address, bytes, false); }
+
+INLINE char *shared_address(const Thread &thread, reg address, size_t bytes, bool) {
+	if (address % bytes || address + bytes > shared_bytes) fail(thread, "uses an invalid address in shared memory");
+	return thread.shared + address;
+}
+
+// ACCESS defines the loads and stores for a kind of memory. Each has one register, or a vector of them.
+#define ACCESS(space)                                                                                   \
+	template <class T> INLINE void op_ld_##space(const Thread &thread, reg address, auto &...registers) { \
+		const T *from = (T *)space##_address(thread, address, sizeof(T) * sizeof...(registers), false);     \
+		((registers = bits(*from++)), ...);                                                                 \
+	}                                                                                                     \
+	template <class T> INLINE void op_st_##space(const Thread &thread, reg address, auto... registers) {  \
+		T *to = (T *)space##_address(thread, address, sizeof(T) * sizeof...(registers), true);              \
+		((*to++ = value<T>(registers)), ...);                                                               \
 	}
 
-ATOMIC(add)
-ATOMIC(max)
+ACCESS(global)
+ACCESS(global_nc)
+ACCESS(shared)
+
+// Only one thread runs at a time, so atomic instructions need no lock.
+template <class T> INLINE void op_atom_global_add(const Thread &thread, reg &old, reg address, reg x) {
+	op_ld_global<T>(thread, address, old);
+	op_st_global<T>(thread, address, op_add<T>(old, x));
+}

@@ -10,7 +10,7 @@ typedef struct {
 	char *to, value;
 } store_t;
 
-static void *pack(void **params, cudasim_range *ranges, int *n) {
+static void *pack(void **params, cudasim_dim, cudasim_range *ranges, int *n) {
 	uint64_t at = *(uint64_t *)params[0];
 	ranges[(*n)++] = (cudasim_range){at, 1, 1};
 	store_t store = {cudasim_host(at, 1), *(char *)params[1]};

@@ -40,9 +40,10 @@ func init() {
 			os.Unsetenv(name)
 		}
 	}
-	if os.Getenv("SIM_KERNELS") != "" { // the caller's choice of GPUs and of cuBLAS applies only to real GPUs
+	if os.Getenv("SIM_KERNELS") != "" { // the caller's choice of GPUs and of libraries applies only to real GPUs
 		os.Unsetenv("CUDA_VISIBLE_DEVICES")
 		os.Unsetenv("SHARDFEED_CUBLAS")
+		os.Unsetenv("SHARDFEED_CUDNN")
 	}
 	trimsPaths := strings.Contains(os.Getenv("GOFLAGS"), "-trimpath")
 	for line := range strings.Lines(patterns) {

@@ -69,7 +69,7 @@ type modelPair struct {
 
 func newModelPair(t testing.TB, e *gpu.Engine, net func() []nn.Layer, setRole func(name string, role *trainer.Role)) modelPair {
 	t.Helper()
-	p := modelPair{&nn.Classifier{Net: net()}, &gpu.Classifier{Net: net()}}
+	p := modelPair{&nn.Classifier{Net: net()}, &gpu.Classifier{Net: net(), Precision: "float32"}}
 	for _, q := range p.host.Params() {
 		q.Value, q.Grad = trainer.Floats{Host: make([]float32, q.Len())}, trainer.Floats{Host: make([]float32, q.Len())}
 	}

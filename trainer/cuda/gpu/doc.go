@@ -9,3 +9,6 @@
 //	model := &gpu.Classifier{Net: nn.MLP(784, 512, 10)}
 //	ddp, err := trainer.New(ctx, group, model, &optim.SGD{}, trainer.Config{})
 package gpu
+
+// A model's layers are compiled by package plan. network.go keeps a model's plans and their memory, program.go queues
+// the operations of one plan, and pass.go adds the batch and the host's work. The kernels are in package kernels.

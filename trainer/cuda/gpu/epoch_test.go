@@ -6,8 +6,10 @@ import (
 	"flag"
 	"fmt"
 	"iter"
+	"log"
 	"os"
 	"os/exec"
+	"regexp"
 	"strings"
 	"testing"
 	"time"
@@ -137,7 +139,7 @@ func TestModelIsUsableUntilGPUIsClosed(t *testing.T) {
 }
 
 // A failure is injected into CUDA driver calls throughout a training run, one call at a time. Each failure but a
-// refusal to pin must be returned as an error, without a hang or a resource leak.
+// refusal to pin or to start cuDNN must be returned as an error, without a hang or a resource leak.
 func TestDriverFailuresAreReportedWithoutLeaks(t *testing.T) {
 	if !cudasim.Present() || testing.Short() {
 		t.Skip("it needs the simulated driver, and takes long")
@@ -145,9 +147,14 @@ func TestDriverFailuresAreReportedWithoutLeaks(t *testing.T) {
 	if err := trainOneEpoch(t.Context()); err != nil {
 		t.Fatal(err)
 	}
+	injected := regexp.MustCompile("999|unhandled cuda error|cublas|cudnn")
+	var warnings strings.Builder
+	defer log.SetOutput(log.Writer())
+	log.SetOutput(&warnings)
 	total := 0
 	for n := 1; ; n += *failureStride {
 		before := cudasim.Now()
+		warnings.Reset()
 		cudasim.FailAt(n, 999)
 		done := make(chan error, 1)
 		go func() { done <- trainOneEpoch(t.Context()) }()
@@ -168,12 +175,14 @@ func TestDriverFailuresAreReportedWithoutLeaks(t *testing.T) {
 				t.Errorf("call %d: a refusal to pin has ended the run: %v", n, err)
 			}
 		} else if err == nil {
-			t.Errorf("call %d, %s: no error", n, failed)
-		} else if text := err.Error(); !strings.Contains(text, "999") && !strings.Contains(text, "unhandled cuda error") && !strings.Contains(text, "cublas") {
+			if !strings.Contains(warnings.String(), "cannot load cuDNN") {
+				t.Errorf("call %d, %s: no error", n, failed)
+			}
+		} else if text := err.Error(); !injected.MatchString(text) {
 			t.Errorf("call %d, %s: the error is not the injected one: %v", n, failed, err)
 		}
 		after := cudasim.Now()
-		if left := after.Memories + after.Pinned + after.Streams + after.Events + after.Modules - before.Memories - before.Pinned - before.Streams - before.Events - before.Modules; left > 0 {
+		if after.Live() != before.Live() {
 			t.Errorf("call %d, %s: left behind: %v", n, failed, after.Live())
 		}
 		if v := cudasim.Violations(); len(v) > 0 {

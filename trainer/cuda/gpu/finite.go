@@ -3,10 +3,12 @@ package gpu
 import (
 	"context"
 	"fmt"
+	"slices"
 	"sync/atomic"
 
 	"github.com/shardfeed/shardfeed/pinned"
 	"github.com/shardfeed/shardfeed/pinned/cuda"
+	"github.com/shardfeed/shardfeed/trainer/cuda/internal/kernels"
 )
 
 // This file searches GPU memory for infinities and NaNs.
@@ -18,28 +20,26 @@ type checkCounts struct {
 	finished atomic.Int64 // a lower bound
 }
 
-func (c *checkCounts) hasUnfinished() bool { return c.finished.Load() < c.queued.Load() }
+// maxCheckBlocks is the size of the largest grid of a search.
+const maxCheckBlocks = 1024
 
-// scalarBuffer holds an int32 kernel result in GPU memory, and a page-locked host buffer to copy it to.
-type scalarBuffer struct{ mem, host pinned.Mem }
+// checkBuffer holds the int32 result of each block of a search in GPU memory, and a page-locked buffer to copy them to.
+type checkBuffer struct{ mem, host pinned.Mem }
 
 // CheckFinite queues a search for infinities and NaNs in the n values at addr. Work that
 // is queued later may modify the values. The returned function waits for the search to
 // finish, and returns the index of the last non-finite value, or -1 if there is none.
 func (e *Engine) CheckFinite(addr uintptr, n int) (verdict func() (last int, err error), err error) {
-	f, err := e.acquireScalar()
+	f, err := e.acquireCheckBuffer()
 	if err != nil {
 		return nil, err
 	}
-	err = e.Device.Do(func(t *cuda.Thread) error {
-		s := t.Compute()
-		if err := t.Fill(s, f.mem.Addr, 0xff, 4); err != nil { // -1
+	blocks := min(n/valuesPerBlock+1, maxCheckBlocks)
+	err = e.Device.Queue(func(t *cuda.Thread) error {
+		if err := e.kernels.Launch(t, t.Compute(), kernels.Blocks("last_not_finite", blocks), f.mem.Addr, addr, n); err != nil {
 			return err
 		}
-		if err := e.kernels.Launch(t, s, "last_not_finite", n, f.mem.Addr, addr); err != nil {
-			return err
-		}
-		return t.CopyOut(s, f.host.Bytes, f.mem.Addr)
+		return t.CopyOut(t.Compute(), f.host.Bytes[:4*blocks], f.mem.Addr)
 	})
 	if err != nil {
 		return nil, err
@@ -56,24 +56,24 @@ func (e *Engine) CheckFinite(addr uintptr, n int) (verdict func() (last int, err
 		if f.host.Len == 0 { // Close has freed it
 			return 0, fmt.Errorf("gpu: %w", pinned.ErrDeviceClosed)
 		}
-		last := view[int32](f.host.Bytes)[0]
-		e.freeScalars = append(e.freeScalars, f)
+		last := slices.Max(view[int32](f.host.Bytes)[:blocks])
+		e.freeChecks = append(e.freeChecks, f)
 		return int(last), nil
 	}, nil
 }
 
-func (e *Engine) acquireScalar() (*scalarBuffer, error) {
+func (e *Engine) acquireCheckBuffer() (*checkBuffer, error) {
 	e.mu.Lock()
-	if n := len(e.freeScalars); n > 0 {
+	if n := len(e.freeChecks); n > 0 {
 		defer e.mu.Unlock()
-		f := e.freeScalars[n-1]
-		e.freeScalars = e.freeScalars[:n-1]
+		f := e.freeChecks[n-1]
+		e.freeChecks = e.freeChecks[:n-1]
 		return f, nil
 	}
 	e.mu.Unlock()
-	f := new(scalarBuffer)
-	if err := e.Grow(&f.mem, 4); err != nil {
+	f := new(checkBuffer)
+	if err := e.Grow(&f.mem, 4*maxCheckBlocks); err != nil {
 		return nil, err
 	}
-	return f, e.GrowHost(&f.host, 4)
+	return f, e.GrowHost(&f.host, 4*maxCheckBlocks)
 }

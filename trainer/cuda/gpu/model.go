@@ -8,7 +8,6 @@ import (
 	"runtime/debug"
 
 	"github.com/shardfeed/shardfeed/batch"
-	"github.com/shardfeed/shardfeed/pinned/cuda"
 	"github.com/shardfeed/shardfeed/trainer"
 	"github.com/shardfeed/shardfeed/trainer/internal/hostloss"
 	"github.com/shardfeed/shardfeed/trainer/nn"
@@ -28,6 +27,9 @@ func NewModel(e *Engine, net []nn.Layer, input string, loss nn.Loss) *Model {
 	return &Model{body: Classifier{Net: net, Engine: e}, input: cmp.Or(input, "input"), loss: loss}
 }
 
+// SetPrecision sets the number format of the computation; see [Classifier].
+func (m *Model) SetPrecision(name string) { m.body.Precision = name }
+
 // Params returns the parameters of all layers, in order.
 func (m *Model) Params() []*trainer.Param { return m.body.Params() }
 
@@ -36,18 +38,7 @@ func (m *Model) Init(seed uint64) error { return m.body.Init(seed) }
 
 // Step returns the loss of the batch and adds its gradient; see trainer.Model.
 func (m *Model) Step(ctx context.Context, b *batch.Batch, scale float64, ready func(param int)) (loss float64, err error) {
-	if err := m.body.beginPass(ctx, b, true); err != nil {
-		return 0, err
-	}
-	defer m.body.holder.End()
-	loss, hostDy, err := m.lossAndGradient(b, scale)
-	if err != nil {
-		return 0, err
-	}
-	n := m.body.net
-	dy := n.allocMatrix(&n.dy, hostDy.Rows, hostDy.Cols)
-	n.schedule(func(t *cuda.Thread) error { return t.CopyIn(t.Compute(), dy.addr, bytesOf(hostDy.Data)) })
-	return loss, n.backward(dy, ready)
+	return m.computeLoss(ctx, request{batch: b, train: true, ready: ready, scale: scale})
 }
 
 // StepEmpty takes part in a training step for which this rank has no rows; see trainer.Model.
@@ -57,11 +48,7 @@ func (m *Model) StepEmpty(ctx context.Context, ready func(param int)) error {
 
 // Evaluate adds the batch to score, as nn.Model does.
 func (m *Model) Evaluate(ctx context.Context, b *batch.Batch, score *nn.Score) error {
-	if err := m.body.beginPass(ctx, b, false); err != nil {
-		return err
-	}
-	defer m.body.holder.End()
-	loss, _, err := m.lossAndGradient(b, 0)
+	loss, err := m.computeLoss(ctx, request{batch: b})
 	if err != nil {
 		return err
 	}
@@ -72,59 +59,35 @@ func (m *Model) Evaluate(ctx context.Context, b *batch.Batch, score *nn.Score) e
 
 // Predict appends the outputs of each row to values, as nn.Model does.
 func (m *Model) Predict(ctx context.Context, b *batch.Batch, values []float32) ([]float32, error) {
-	if err := m.body.beginPass(ctx, b, false); err != nil {
-		return values, err
-	}
-	defer m.body.holder.End()
-	y, err := m.scheduleForward(b)
+	input, err := m.findInput(b)
 	if err != nil {
 		return values, err
 	}
-	if n := m.body.net; !n.flushAndWait() {
-		return values, n.err
-	}
-	return append(values, y.Data...), nil
+	return m.body.appendOutputs(ctx, b, input, values)
 }
 
-// scheduleForward schedules the forward pass for b and a copy of its outputs to the host. The returned matrix is
-// valid only after network.flushAndWait has succeeded.
-func (m *Model) scheduleForward(b *batch.Batch) (nn.Matrix, error) {
-	if b.Addr == 0 && b.Bytes() > 0 {
-		return nn.Matrix{}, errHostBatch
-	}
-	input, err := findColumn(b, m.input, "the input argument of Backend.Model or gpu.NewModel")
-	if err != nil {
-		return nn.Matrix{}, err
-	}
-	n := m.body.net
-	y := n.forward(n.inputMatrix(b, input), input.Shape)
-	host := n.hostBuffer(&n.hostResult, 4*y.len())
-	n.schedule(func(t *cuda.Thread) error { return t.CopyOut(t.Compute(), host, y.addr) })
-	return nn.Matrix{Rows: y.rows, Cols: y.cols, Data: view[float32](host)}, nil
+func (m *Model) findInput(b *batch.Batch) (column, error) {
+	return findInput(b, m.input, "the input argument of Backend.Model or gpu.NewModel")
 }
 
-// lossAndGradient runs the forward pass and the loss function on b. It returns the mean loss, and the gradient of the
-// loss with respect to the outputs, multiplied by scale.
-func (m *Model) lossAndGradient(b *batch.Batch, scale float64) (loss float64, dy nn.Matrix, err error) {
+// computeLoss runs r with the model's loss function, and returns the mean loss.
+func (m *Model) computeLoss(ctx context.Context, r request) (loss float64, err error) {
 	if m.loss == nil {
-		return 0, dy, errors.New("gpu: the model has no loss function; pass one to Backend.Model or gpu.NewModel")
+		return 0, errors.New("gpu: the model has no loss function; pass one to Backend.Model or gpu.NewModel")
 	}
-	y, err := m.scheduleForward(b)
-	if err != nil {
-		return 0, dy, err
+	if r.input, err = m.findInput(r.batch); err != nil {
+		return 0, err
 	}
-	n := m.body.net
-	dy = nn.Matrix{Rows: y.Rows, Cols: y.Cols, Data: view[float32](n.hostBuffer(&n.hostDy, 4*len(y.Data)))}
-	slab := n.hostBuffer(&n.hostSlab, b.Bytes())
-	n.schedule(func(t *cuda.Thread) error { return t.CopyOut(t.Compute(), slab, b.Addr) })
-	if !n.flushAndWait() { // this also waits for the previous step's copy from dy
-		return 0, dy, n.err
+	r.loss = func(y nn.Matrix, slab []byte, gradient []float32) (err error) {
+		defer func() {
+			if p := recover(); p != nil { // gpupanic.Catch would blame the GPU, but the loss function runs on the host
+				err = fmt.Errorf("loss function: panic: %v\n\n%s", p, debug.Stack())
+			}
+		}()
+		dy := nn.Matrix{Rows: y.Rows, Cols: y.Cols, Data: gradient}
+		loss, err = hostloss.Call(r.batch, slab, gradient, r.scale, func(b *batch.Batch) (float64, error) { return m.loss(y, b, dy) })
+		return err
 	}
-	defer func() {
-		if p := recover(); p != nil { // gpupanic.Catch would blame the GPU, but the loss function runs on the host
-			err = fmt.Errorf("loss function: panic: %v\n\n%s", p, debug.Stack())
-		}
-	}()
-	loss, err = hostloss.Call(b, slab, dy.Data, scale, func(b *batch.Batch) (float64, error) { return m.loss(y, b, dy) })
-	return loss, dy, err
+	err = m.body.run(ctx, r, func(*pass) error { return nil })
+	return loss, err
 }

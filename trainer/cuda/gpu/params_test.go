@@ -55,7 +55,7 @@ func (p modelPair) checkLogitsMatch(t *testing.T, label string, e *gpu.Engine, b
 
 func TestConcurrentInferenceWithLoadedWeights(t *testing.T) {
 	e := openGPU(t)
-	p := modelPair{&nn.Classifier{Net: smallCNN()}, &gpu.Classifier{Net: smallCNN()}}
+	p := modelPair{&nn.Classifier{Net: smallCNN()}, &gpu.Classifier{Net: smallCNN(), Precision: "float32"}}
 	tensors := pretrainedTensors(t, e)
 	must(t, trainer.Load(p.host, tensors), trainer.Load(p.device, tensors))
 	b := copyToGPU(t, e, randomBatch[int64](t, 2, 5, 144, 4, 1))
@@ -97,7 +97,7 @@ func TestFineTuningMatchesCPU(t *testing.T) {
 	g, err := nccl.Join(ctx, rendezvous.World{Size: 1, LocalSize: 1}, e)
 	must(t, err)
 	defer g.Close()
-	p := modelPair{&nn.Classifier{Net: smallCNN()}, &gpu.Classifier{Net: smallCNN()}}
+	p := modelPair{&nn.Classifier{Net: smallCNN()}, &gpu.Classifier{Net: smallCNN(), Precision: "float32"}}
 	tensors := pretrainedTensors(t, e)
 	b := randomBatch[int64](t, 2, 6, 144, 3, 0)
 	onGPU := copyToGPU(t, e, b)
@@ -135,7 +135,8 @@ func TestFineTuningMatchesCPU(t *testing.T) {
 		before := cudasim.Now().Memories
 		ddp, err = trainer.New(ctx, g, p.device, &optim.SGD{LR: optim.Constant(0.1)}, cfg)
 		must(t, err)
-		if after := cudasim.Now().Memories; stage > 0 && after >= before && before > 0 {
+		// New allocates the values and the gradients, and frees the arena.
+		if after := cudasim.Now().Memories; stage > 0 && after != before+2-1 && before > 0 {
 			t.Errorf("stage %d: %d allocations after New, %d before", stage, after, before)
 		}
 		must(t, local.Spawn(ctx, 1, func(ctx context.Context, g *local.Group) error {

@@ -162,7 +162,7 @@ func (g *Group) launch(ctx context.Context, op collective.Op, call *pendingCall)
 			return err
 		}
 		if useBFloat16 {
-			if err := g.e.Kernels().Launch(t, g.stream, "to_bf16", n, g.sendBuf.Addr, v.Addr(), g.overflows.Addr()); err != nil {
+			if err := g.e.Kernels().LaunchFlat(t, g.stream, "to_bf16", n, g.sendBuf.Addr, v.Addr(), g.overflows.Addr()); err != nil {
 				return err
 			}
 		}
@@ -178,7 +178,7 @@ func (g *Group) launch(ctx context.Context, op collective.Op, call *pendingCall)
 	}
 	return g.submit(ctx, call, queue, func(t *cuda.Thread) (err error) {
 		if useBFloat16 {
-			if err := g.e.Kernels().Launch(t, g.stream, "from_bf16", n, v.Addr(), g.recvBuf.Addr, g.sendBuf.Addr, g.overflows.Addr()); err != nil {
+			if err := g.e.Kernels().LaunchFlat(t, g.stream, "from_bf16", n, v.Addr(), g.recvBuf.Addr, g.sendBuf.Addr, g.overflows.Addr()); err != nil {
 				return err
 			}
 		}

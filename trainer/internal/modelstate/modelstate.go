@@ -10,6 +10,8 @@ type Param struct {
 	Uint8 Uint8Input
 	// Masks belongs to the DDP that is running a training step with the parameter. It is nil at other times.
 	Masks *Masks
+	// EndsBucket indicates that the parameter's gradient is the last of an all-reduce bucket that a backward pass computes.
+	EndsBucket bool
 }
 
 // Of returns the state of a *trainer.Param. Package trainer sets this variable, which avoids an import cycle.

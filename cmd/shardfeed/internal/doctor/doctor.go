@@ -48,7 +48,7 @@ your training job, for example: srun shardfeed doctor --ranks. One rank on each
 machine prints a report.
 
 With --need, the exit status is 1 if any of the specified components is missing:
-gpu, nccl, cublas, openblas, turbojpeg, deflate or webp.`,
+gpu, nccl, cublas, cudnn, openblas, turbojpeg, deflate or webp.`,
 		Example: `  shardfeed doctor
   shardfeed doctor --gpus
   shardfeed doctor --need gpu,nccl --json
@@ -96,7 +96,7 @@ func (o *options) run(ctx context.Context, m machine) (err error) {
 			continue
 		}
 		if !slices.Contains(optionalComponents, name) {
-			return cli.Usagef("invalid --need %s: must be gpu, nccl, cublas, openblas, turbojpeg, deflate or webp", name)
+			return cli.Usagef("invalid --need %s: must be gpu, nccl, cublas, cudnn, openblas, turbojpeg, deflate or webp", name)
 		}
 		missingNames = append(missingNames, name) // the report omits components that this system cannot use
 	}
@@ -115,4 +115,4 @@ func (o *options) run(ctx context.Context, m machine) (err error) {
 }
 
 // optionalComponents lists the names that --need accepts on every system.
-var optionalComponents = []string{"gpu", "nccl", "cublas", "openblas", "turbojpeg", "deflate", "webp"}
+var optionalComponents = []string{"gpu", "nccl", "cublas", "cudnn", "openblas", "turbojpeg", "deflate", "webp"}

@@ -195,7 +195,7 @@ func (m machine) checkMemory(add addCheckFunc) {
 	}
 }
 
-// checkGPUSupport adds report entries for the NVIDIA driver, the GPUs, NCCL and cuBLAS.
+// checkGPUSupport adds report entries for the NVIDIA driver, the GPUs, NCCL, cuBLAS and cuDNN.
 func (m machine) checkGPUSupport(add addCheckFunc) {
 	nodes, _ := fs.Glob(m.root, "dev/nvidia[0-9]*")
 	driver, _, _ := strings.Cut(m.readFile("proc/driver/nvidia/version"), "\n")
@@ -235,6 +235,8 @@ func (m machine) checkGPUSupport(add addCheckFunc) {
 	default:
 		m.checkLibrary(add, "GPU", "cublas", cublasFix)
 	}
+	m.checkLibrary(add, "GPU", "cudnn", "cuDNN 9 makes convolutions in Go much faster, and is required for bfloat16; "+
+		"run pip install nvidia-cudnn-cu12, or set SHARDFEED_CUDNN to the path of libcudnn.so.9")
 }
 
 // checkDevices runs a test kernel and adds report entries for the named GPUs. It returns the result of the test,

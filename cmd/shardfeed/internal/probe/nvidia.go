@@ -82,11 +82,12 @@ func runTestKernel() (blas string, err error) {
 	return engine.BLAS, err
 }
 
-// cublasVersion returns the version of the first cuBLAS library that can be loaded. It does not require a GPU.
-func cublasVersion() (string, error) {
+// libraryVersion returns the version of the first of paths that can be loaded. getProperty names the function with
+// which cuBLAS or cuDNN reports its version. It does not require a GPU.
+func libraryVersion(paths []string, getProperty string) (string, error) {
 	var loadErr error
-	for _, path := range nvidia.CuBLAS() {
-		library, err := nvidia.Open(path, "cublasGetProperty")
+	for _, path := range paths {
+		library, err := nvidia.Open(path, getProperty)
 		if err != nil {
 			if loadErr == nil || !nvidia.IsNotInstalled(path, err) {
 				loadErr = err
@@ -94,7 +95,7 @@ func cublasVersion() (string, error) {
 			continue
 		}
 		var property func(kind int32, value *int32) int32
-		library.Bind(&property, "cublasGetProperty")
+		library.Bind(&property, getProperty)
 		var major, minor int32
 		property(0, &major)
 		property(1, &minor)

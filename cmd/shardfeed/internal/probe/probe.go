@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/shardfeed/shardfeed/internal/imagehooks"
+	"github.com/shardfeed/shardfeed/internal/platform/nvidia"
 	_ "github.com/shardfeed/shardfeed/shards/images" // sets the variables of imagehooks
 	"github.com/shardfeed/shardfeed/trainer/cuda/nccl"
 	"github.com/shardfeed/shardfeed/trainer/nn"
@@ -35,7 +36,7 @@ type response struct {
 }
 
 // Library loads the named library in a subprocess and returns information about it. Valid names are "cuda", "nccl",
-// "cublas", "openblas", "turbojpeg", "deflate" and "webp". In addition, "products" selects the CPU's matrix
+// "cublas", "cudnn", "openblas", "turbojpeg", "deflate" and "webp". In addition, "products" selects the CPU's matrix
 // multiplication library, and "kernel" runs a test kernel on a GPU and reports the matrix multiplication
 // implementation used there. Only "cuda" and "kernel" initialize the GPU driver.
 //
@@ -104,7 +105,9 @@ func Respond(w io.Writer, name string) error {
 			a.Version += ", " + nccl.Library()
 		}
 	case "cublas":
-		a.Version, err = cublasVersion()
+		a.Version, err = libraryVersion(nvidia.CuBLAS(), "cublasGetProperty")
+	case "cudnn":
+		a.Version, err = libraryVersion(nvidia.CuDNN(), "cudnnGetProperty")
 	default:
 		err = fmt.Errorf("unknown library %q", name)
 	}

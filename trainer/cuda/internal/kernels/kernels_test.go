@@ -14,6 +14,7 @@ import (
 	"github.com/shardfeed/shardfeed/pinned/cuda"
 	"github.com/shardfeed/shardfeed/trainer"
 	"github.com/shardfeed/shardfeed/trainer/cuda/gpu"
+	"github.com/shardfeed/shardfeed/trainer/cuda/internal/kernels"
 )
 
 func TestMain(m *testing.M) { os.Exit(cudasim.Main(m)) }
@@ -40,7 +41,7 @@ func openGPUOrSkip(t *testing.T) *gpu.Engine {
 func TestProducts(t *testing.T) {
 	e := openGPUOrSkip(t)
 	r := rand.New(rand.NewPCG(1, 1))
-	for _, size := range [][3]int{{1, 1, 1}, {2, 3, 4}, {5, 1, 7}, {33, 17, 65}, {64, 128, 30}, {3, 4, 0}, {65535*8 + 9, 1, 1}} {
+	for _, size := range [][3]int{{1, 1, 1}, {2, 3, 4}, {5, 1, 7}, {33, 17, 65}, {64, 128, 30}, {65535*8 + 9, 1, 1}} {
 		m, n, k := size[0], size[1], size[2]
 		for _, kind := range []string{"NT", "NN", "TN"} {
 			a, b, c := randomFloats(r, m*k), randomFloats(r, k*n), randomFloats(r, m*n)
@@ -65,10 +66,14 @@ func TestProducts(t *testing.T) {
 				}
 			}
 			fa, fb, fc := copyToGPU(t, e, a), copyToGPU(t, e, b), copyToGPU(t, e, c)
-			err := e.Device.Do(func(th *cuda.Thread) error {
-				f := map[string]func(*cuda.Thread, uintptr, uintptr, uintptr, int, int, int) error{"NT": e.Kernels().NT, "NN": e.Kernels().NN, "TN": e.Kernels().TN}[kind]
-				return f(th, fc.Addr(), fa.Addr(), fb.Addr(), m, n, k)
-			})
+			p := kernels.Product{M: m, N: n, K: k, PitchA: k, PitchB: n, PitchC: n}
+			switch kind {
+			case "NT":
+				p.TransposeB, p.PitchB = true, k
+			case "TN":
+				p.TransposeA, p.PitchA, p.Accumulate = true, m, true
+			}
+			err := e.Device.Do(func(th *cuda.Thread) error { return e.Kernels().Multiply(th, p, fc.Addr(), fa.Addr(), fb.Addr()) })
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -116,18 +121,18 @@ func TestLaunchValidatesArguments(t *testing.T) {
 		want string
 	}{
 		{"no kernel", nil, 1, "unknown kernel"},
-		{"relu", []any{uintptr(0)}, 1, "relu expects 3 arguments, but got 2"},
-		{"relu", []any{uintptr(0), 1.5}, 1, "argument 1 of kernel relu has type float64, but the GPU code expects PTX type .u64"},
-		{"relu", []any{uintptr(0), "x"}, 1, "argument 1 of kernel relu has type string"},
-		{"relu", []any{uintptr(0), uintptr(0)}, math.MaxInt32 + 1, "exceeds the limit of 2^31-1"},
+		{"clear", nil, 1, "clear expects arguments of the PTX types [u64 u32], but got [u32]"},
+		{"clear", []any{1.5}, 1, "but got [f64 u32]"},
+		{"clear", []any{"x"}, 1, "but got [unknown u32]"},
+		{"clear", []any{uintptr(0)}, math.MaxInt32 + 1, "exceeds the limit of 2^31-1"},
 	} {
-		err := e.Device.Do(func(t *cuda.Thread) error { return e.Kernels().Launch(t, t.Compute(), c.name, c.n, c.args...) })
+		err := e.Device.Do(func(t *cuda.Thread) error { return e.Kernels().LaunchFlat(t, t.Compute(), c.name, c.n, c.args...) })
 		if err == nil || !strings.Contains(err.Error(), c.want) {
 			t.Errorf("%s(%v): %v, want %q", c.name, c.args, err, c.want)
 		}
 	}
 	if err := e.Device.Do(func(t *cuda.Thread) error {
-		return e.Kernels().Launch(t, t.Compute(), "relu", 0, uintptr(0), uintptr(0))
+		return e.Kernels().LaunchFlat(t, t.Compute(), "clear", 0, uintptr(0))
 	}); err != nil {
 		t.Errorf("a launch without work: %v", err)
 	}

@@ -1,20 +1,23 @@
 #!/usr/bin/env bash
-# Compiles kernels.cu to kernels.ptx with NVIDIA's run-time compiler, which needs
-# neither a GPU nor a driver. The result is PTX 7.8 for compute capability 7.0:
-# it runs with drivers for CUDA 11.8 or later, on GPUs from the V100 on. NVIDIA's
-# assembler checks it.
+# Compiles src/kernels.cu with NVIDIA's run-time compiler, which needs neither a GPU nor a driver. The results are
+# PTX 7.8, which runs with drivers for CUDA 11.8 or later: float32.ptx on GPUs from the V100 on, and bfloat16.ptx from
+# the A100 on. NVIDIA's assembler checks them.
 #
-# With --check, it changes nothing, and fails if kernels.ptx isn't that result.
+# With --check, it changes nothing, and fails if the committed files aren't those results.
 set -euo pipefail
 cd "$(dirname "$0")"
+export LC_ALL=C
 nvidia=$(../../../../.ci/install.sh nvidia)
 tmp=$(mktemp -d)
 trap 'rm -rf "$tmp"' EXIT
-python3 - "$nvidia" >"$tmp/kernels.ptx" <<'END'
-import ctypes, glob, hashlib, sys
+
+# compile prints the PTX for the given options of the compiler.
+compile() {
+	echo "// Made by make.sh from src, sha256 $(cat src/* | sha256sum | cut -d' ' -f1)"
+	python3 - "$nvidia" "$@" <<'END'
+import ctypes, glob, sys
 
 rtc = ctypes.CDLL(glob.glob(sys.argv[1] + "/cuda_nvrtc/lib/libnvrtc.so.11*")[0])
-source = open("kernels.cu", "rb").read()
 
 def text(size, get, program):
     n = ctypes.c_size_t()
@@ -24,24 +27,28 @@ def text(size, get, program):
     return buffer.value.decode()
 
 program = ctypes.c_void_p()
-rtc.nvrtcCreateProgram(ctypes.byref(program), source, b"kernels.cu", 0, None, None)
-options = (ctypes.c_char_p * 1)(b"--gpu-architecture=compute_70")
-failed = rtc.nvrtcCompileProgram(program, 1, options)
+rtc.nvrtcCreateProgram(ctypes.byref(program), open("src/kernels.cu", "rb").read(), b"kernels.cu", 0, None, None)
+options = [option.encode() for option in sys.argv[2:]]
+failed = rtc.nvrtcCompileProgram(program, len(options), (ctypes.c_char_p * len(options))(*options))
 log = text(rtc.nvrtcGetProgramLogSize, rtc.nvrtcGetProgramLog, program)
 if log.strip():
     print(log, file=sys.stderr)
 if failed:
     sys.exit("kernels.cu doesn't compile")
-ptx = text(rtc.nvrtcGetPTXSize, rtc.nvrtcGetPTX, program)
-print("// Made by make.sh from kernels.cu, sha256", hashlib.sha256(source).hexdigest())
-print(ptx, end="")
+print(text(rtc.nvrtcGetPTXSize, rtc.nvrtcGetPTX, program), end="")
 END
-if [ "${1:-}" != --check ]; then
-	cp "$tmp/kernels.ptx" .
-elif ! diff kernels.ptx "$tmp/kernels.ptx"; then
-	echo "kernels.ptx differs from what kernels.cu compiles to: run $0" >&2
-	exit 1
-fi
-for gpu in sm_70 sm_80 sm_90 sm_120; do
-	"$nvidia/cuda_nvcc/bin/ptxas" --warn-on-spills --warning-as-error -arch=$gpu -o "$tmp/kernels.cubin" kernels.ptx
+}
+
+for variant in "float32.ptx 0 70" "bfloat16.ptx 1 80"; do
+	read -r file bf16 oldest <<<"$variant"
+	compile --std=c++17 -Isrc -DBF16="$bf16" --gpu-architecture="compute_$oldest" >"$tmp/$file"
+	if [ "${1:-}" != --check ]; then
+		cp "$tmp/$file" .
+	elif ! diff "$file" "$tmp/$file"; then
+		echo "$file differs from what src compiles to: run $0" >&2
+		exit 1
+	fi
+	for gpu in 70 80 90 120; do
+		[ "$gpu" -lt "$oldest" ] || "$nvidia/cuda_nvcc/bin/ptxas" --warn-on-spills --warning-as-error -arch="sm_$gpu" -o "$tmp/kernels.cubin" "$file"
+	done
 done

@@ -1,5 +1,5 @@
-// Package kernels loads and launches the trainer's CUDA kernels. Their source is in kernels.cu, and the compiled PTX
-// is embedded from kernels.ptx. Matrix multiplication uses cuBLAS if it is installed.
+// Package kernels loads and launches the trainer's CUDA kernels. Their source is in src, and the compiled PTX is
+// embedded from float32.ptx and bfloat16.ptx. Matrix multiplication uses cuBLAS if it is installed.
 package kernels
 
 import (
@@ -8,20 +8,25 @@ import (
 	"github.com/shardfeed/shardfeed/internal/base/lazy"
 )
 
-//go:embed kernels.ptx
-var ptx []byte
+//go:embed float32.ptx
+var float32PTX []byte
 
-// Capability is the minimum compute capability that the kernels require, encoded as 10*major + minor.
-const Capability = 70
+//go:embed bfloat16.ptx
+var bfloat16PTX []byte
+
+// The minimum compute capabilities that the kernels require, encoded as 10*major + minor.
+const (
+	Capability         = 70
+	BFloat16Capability = 80
+)
 
 var (
 	entryPattern = lazy.Regexp(`\.entry (\w+)\(([^)]*)\)`)
 	paramPattern = lazy.Regexp(`\.param \.(\w+)`)
 )
 
-// parseSignatures parses the embedded PTX and returns a map from each kernel's name to its parameter types (u64, u32,
-// f32 or f64).
-func parseSignatures() map[string][]string {
+// parseSignatures returns a map from the name of each kernel in ptx to its parameter types (u64, u32, f32 or f64).
+func parseSignatures(ptx []byte) map[string][]string {
 	found := map[string][]string{}
 	for _, e := range entryPattern().FindAllSubmatch(ptx, -1) {
 		types := []string{}

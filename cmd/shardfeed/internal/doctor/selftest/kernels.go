@@ -7,6 +7,7 @@ import (
 	"math"
 	"math/rand/v2"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/shardfeed/shardfeed/batch"
@@ -31,7 +32,17 @@ const (
 	classes     = 4
 	rowsPerRank = 7
 	steps       = 4
-	tolerance   = 1e-4
+)
+
+// precision is a number format, and the relative error that its results may have.
+type precision struct {
+	name      string
+	tolerance float64
+}
+
+var (
+	float32Precision = precision{"float32", 1e-4}
+	precisions       = []precision{float32Precision, {"tf32", 3e-3}, {"bfloat16", 1e-2}}
 )
 
 var singleRankWorld = rendezvous.World{Size: 1, LocalSize: 1}
@@ -47,84 +58,121 @@ func sgd() trainer.Optimizer {
 	return &optim.SGD{LR: optim.Constant(0.05), Momentum: 0.9, Nesterov: true, WeightDecay: 0.1}
 }
 
-func conv(name string) nn.Layer {
-	return &nn.Conv2D{Name: name, In: channels, Out: channels, Height: side, Width: side, Kernel: 3, Padding: 1}
-}
-
-// layerTestCase returns a small model for testing layer, which produces the given number of outputs. A convolution
-// precedes the layer so that its backward pass is exercised too.
-func layerTestCase(name string, layer nn.Layer, outputs int) testCase {
-	return testCase{name, []nn.Layer{conv("first"), layer, &nn.Linear{Name: "last", In: outputs, Out: classes}}, sgd()}
-}
-
 func batchNormTestCase() testCase {
-	return layerTestCase("BatchNorm", &nn.BatchNorm{Name: "norm", Channels: channels}, imageSize)
+	return testCase{"BatchNorm", []nn.Layer{
+		&nn.Conv2D{Name: "first", In: channels, Out: channels, Height: side, Width: side, Kernel: 3, Padding: 1},
+		&nn.BatchNorm{Name: "norm", Channels: channels},
+		&nn.Linear{Name: "last", In: imageSize, Out: classes},
+	}, sgd()}
 }
 
-// newTestCases returns a fresh set of test models. Each model uses only a few kernels that the previous ones did not,
-// so the first failure narrows down the faulty kernel.
+// newTestCases returns a fresh set of models that test the loss, the optimizers and the replay of CUDA graphs.
 func newTestCases() []testCase {
 	// With the default Eps, AdamW would amplify rounding errors in gradients near 0.
 	adamW := &optim.AdamW{LR: optim.Constant(0.01), Eps: 1e-3, WeightDecay: 0.5, Clip: optim.Clip{Norm: 0.1}}
 	return []testCase{
-		{"Linear, cross-entropy or SGD", nn.MLP(imageSize, classes), sgd()},
+		{"cross-entropy or SGD", nn.MLP(imageSize, classes), sgd()},
 		{"AdamW or clipping", nn.MLP(imageSize, classes), adamW},
-		layerTestCase("Conv2D", conv("second"), imageSize),
-		layerTestCase("ReLU", new(nn.ReLU), imageSize),
-		layerTestCase("Dropout", &nn.Dropout{P: 0.3}, imageSize),
-		layerTestCase("Residual", &nn.Residual{Main: []nn.Layer{conv("second")}}, imageSize),
-		layerTestCase("MaxPool2D", &nn.MaxPool2D{Height: side, Width: side, Size: 3, Stride: 2, Padding: 1}, imageSize/4),
-		layerTestCase("GlobalAvgPool", &nn.GlobalAvgPool{Height: side, Width: side}, channels),
 		batchNormTestCase(),
 	}
 }
 
-// checkKernels runs every GPU kernel and verifies the results. It does not require NCCL or the other ranks.
+// checkKernels runs every GPU kernel in each precision that the GPU supports, and verifies the results. It does not
+// require NCCL or the other ranks.
 func (t *tester) checkKernels(ctx context.Context, r *Result) (err error) {
 	group, err := nccl.Join(ctx, singleRankWorld, t.engine)
 	if err != nil {
 		return err
 	}
 	defer cli.CaptureClose(&err, group.Close)
-	onCPU := newTestCases()
-	for i, onGPU := range newTestCases() {
-		if _, err := t.compareTraining(ctx, group, onGPU, onCPU[i]); err != nil {
-			return fmt.Errorf("test of %s failed (using %s for matrix multiplication): %w", onGPU.name, t.engine.BLAS, err)
-		}
+	convolver, err := t.engine.CuDNN()
+	if err != nil {
+		convolver = fmt.Sprintf("matrix multiplication (%v)", err)
 	}
-	r.Found = "all results match the CPU; matrix multiplication uses " + t.engine.BLAS
+	libraries := fmt.Sprintf("matrix multiplication uses %s, and convolution uses %s", t.engine.BLAS, convolver)
+	var tested []string
+	untested := ""
+	for _, p := range precisions {
+		if err := t.engine.CheckPrecision(p.name); err != nil {
+			untested = fmt.Sprintf("; %s was not tested: %v", p.name, err)
+			continue
+		}
+		if err := t.checkPrecision(ctx, group, p); err != nil {
+			return fmt.Errorf("in %s: %w; %s", p.name, err, libraries)
+		}
+		tested = append(tested, p.name)
+	}
+	r.Found = fmt.Sprintf("all results in %s match the CPU; %s%s", strings.Join(tested, ", "), libraries, untested)
 	return t.checkOtherKernels()
 }
 
-// checkOtherKernels tests the GPU kernels that training the test models may not cover: matrix multiplication without
-// cuBLAS, bfloat16 conversion, and NaN detection.
+func (t *tester) checkPrecision(ctx context.Context, group trainer.Group, p precision) error {
+	if err := t.checkLayers(ctx, p); err != nil {
+		return err
+	}
+	onCPU := newTestCases()
+	for i, onGPU := range newTestCases() {
+		if _, err := t.compareTraining(ctx, group, p, onGPU, onCPU[i]); err != nil {
+			return fmt.Errorf("test of training with %s failed: %w", onGPU.name, err)
+		}
+	}
+	return t.checkPlainKernels(p)
+}
+
+// checkPlainKernels tests the kernels that replace cuDNN and cuBLAS, which the layers use only if a library is missing
+// or refuses a shape. With a window of one pixel, fold converts 8 floats to the precision, and unfold copies them.
+// gemm then multiplies them, as a 2×4 matrix, with their transpose.
+func (t *tester) checkPlainKernels(p precision) error {
+	const width = 8
+	suffix, words := "", 2
+	if p.name == "bfloat16" {
+		suffix, words = "_bf16", 1
+	}
+	table := trainer.OnDevice(t.engine, t.device.Addr, 4*width)
+	row := func(i int) trainer.Floats { return table.Slice(i*width, (i+1)*width) }
+	input, folded, unfolded, product := row(0), row(1).Addr(), row(2).Addr(), row(3).Slice(0, 4)
+	if err := cmp.Or(input.Write([]float32{1, -2, 3, 4, 5, 6, -7, 8}), product.Write([]float32{1, 1, 1, 1})); err != nil {
+		return err
+	}
+	set := t.engine.Kernels()
+	err := t.engine.Device.Do(func(thread *cuda.Thread) error {
+		stream := thread.Compute()
+		return cmp.Or(
+			set.LaunchFlat(thread, stream, "fold"+suffix, words, folded, input.Addr(), 1, 1, 1, 1, 0, 1, 1, words),
+			set.LaunchFlat(thread, stream, "unfold"+suffix, words, unfolded, folded, 1, 1, 1, 1, 0, 1, 1, words),
+			set.LaunchFlat(thread, stream, "gemm"+suffix, 4, product.Addr(), unfolded, unfolded, 2, 4, 1, 1, 4, true, true, 2, 2, 4))
+	})
+	if err == nil {
+		err = compare(product, []float32{31, 5, 5, 175}, 0)
+	}
+	if err != nil {
+		return fmt.Errorf("test of fold, unfold and gemm failed: %w", err)
+	}
+	return nil
+}
+
+// checkOtherKernels tests the GPU kernels that training the test models does not cover: the conversion of gradients
+// to bfloat16, and NaN detection.
 func (t *tester) checkOtherKernels() error {
 	// Each row of the table holds one kernel input or output.
 	const width = 5
-	table := trainer.OnDevice(t.engine, t.device.Addr, 6*width)
+	table := trainer.OnDevice(t.engine, t.device.Addr, 5*width)
 	row := func(i int) trainer.Floats { return table.Slice(i*width, (i+1)*width) }
-	input, product, narrow, rounded, overflows := row(0), row(1), row(2), row(3), row(4)
+	input, narrow, rounded, overflows := row(0), row(1), row(2), row(3)
 	values := make([]float32, table.Len())
 	copy(values, []float32{1, -2, 3, 259, 257})
 	values[len(values)-1] = float32(math.NaN())
 	if err := table.Write(values); err != nil {
 		return err
 	}
-	kernels := t.engine.Kernels()
+	set := t.engine.Kernels()
 	err := t.engine.Device.Do(func(thread *cuda.Thread) error {
-		stream := thread.Compute()
-		// The first product is stored, and the second is added to it. Both are 2×2.
 		return cmp.Or(
-			kernels.Launch2(thread, stream, "gemm", 2, 2, product.Addr(), input.Addr(), input.Addr(), 2, 0, 1, 0),
-			kernels.Launch2(thread, stream, "gemm", 2, 2, product.Addr(), input.Addr(), input.Addr(), 2, 1, 0, 1),
-			kernels.Launch(thread, stream, "to_bf16", width, narrow.Addr(), input.Addr(), overflows.Addr()),
-			kernels.Launch(thread, stream, "from_bf16", width, rounded.Addr(), narrow.Addr(), narrow.Addr(), overflows.Addr()))
+			set.LaunchFlat(thread, thread.Compute(), "to_bf16", width, narrow.Addr(), input.Addr(), overflows.Addr()),
+			set.LaunchFlat(thread, thread.Compute(), "from_bf16", width, rounded.Addr(), narrow.Addr(), narrow.Addr(), overflows.Addr()))
 	})
 	if err != nil {
 		return err
-	}
-	if err := compare(product, []float32{15, 260, 260, 134175, 0}, 0); err != nil {
-		return fmt.Errorf("gemm: %w", err)
 	}
 	if err := compare(rounded, []float32{1, -2, 3, 260, 256}, 0); err != nil {
 		return fmt.Errorf("bfloat16: %w", err)
@@ -144,7 +192,7 @@ func (t *tester) checkOtherKernels() error {
 func (t *tester) checkTraining(ctx context.Context, r *Result) error {
 	onGPUs := batchNormTestCase()
 	onGPUs.net = nn.SyncBatchNorm(onGPUs.net, t.group)
-	step, err := t.compareTraining(ctx, t.group, onGPUs, batchNormTestCase())
+	step, err := t.compareTraining(ctx, t.group, float32Precision, onGPUs, batchNormTestCase())
 	if err != nil {
 		return err
 	}
@@ -155,17 +203,17 @@ func (t *tester) checkTraining(ctx context.Context, r *Result) error {
 
 // compareTraining trains onGPU across the GPUs in group, and trains the equivalent model onCPU on the combined batch
 // of all ranks. It returns the duration of the fastest GPU step, or an error if the losses or parameters differ.
-func (t *tester) compareTraining(ctx context.Context, group trainer.Group, onGPU, onCPU testCase) (time.Duration, error) {
+func (t *tester) compareTraining(ctx context.Context, group trainer.Group, p precision, onGPU, onCPU testCase) (time.Duration, error) {
 	localBatch, localErr := randomBatch(group.Rank()*rowsPerRank, rowsPerRank)
 	globalBatch, globalErr := randomBatch(0, group.Size()*rowsPerRank)
 	if err := cmp.Or(localErr, globalErr); err != nil {
 		return 0, err
 	}
-	if err := t.upload(ctx, localBatch.Slab); err != nil {
+	uploaded, err := t.uploadBatch(ctx, localBatch)
+	if err != nil {
 		return 0, err
 	}
-	uploaded := &batch.Batch{Step: localBatch.Step, Layout: localBatch.Layout, Addr: t.device.Addr}
-	model := &gpu.Classifier{Net: onGPU.net}
+	model := &gpu.Classifier{Net: onGPU.net, Precision: p.name}
 	got, step, err := train(ctx, group, model, onGPU.optimizer, uploaded)
 	if err != nil {
 		return 0, err
@@ -179,15 +227,20 @@ func (t *tester) compareTraining(ctx context.Context, group trainer.Group, onGPU
 	if err != nil {
 		return 0, err
 	}
-	if !slices.EqualFunc(got, want, func(a, b float64) bool { return isClose(a, b, tolerance) }) {
+	if !slices.EqualFunc(got, want, func(a, b float64) bool { return isClose(a, b, p.tolerance) }) {
 		return 0, fmt.Errorf("loss mismatch: got %.5g on the GPU, but %.5g on the CPU", got, want)
 	}
 	for i, param := range model.Params() {
-		if err := compare(param.Value, cpuModel.Params()[i].Value.Host, tolerance); err != nil {
+		if err := compare(param.Value, cpuModel.Params()[i].Value.Host, p.tolerance); err != nil {
 			return 0, fmt.Errorf("%s: %w", param.Name, err)
 		}
 	}
 	return step, nil
+}
+
+// uploadBatch copies b to t.device, and returns the copy.
+func (t *tester) uploadBatch(ctx context.Context, b *batch.Batch) (*batch.Batch, error) {
+	return &batch.Batch{Step: b.Step, Layout: b.Layout, Addr: t.device.Addr}, t.upload(ctx, b.Slab)
 }
 
 // train runs a few training steps on batch b and then evaluates the model on the same batch. It returns the loss of

@@ -1,0 +1,101 @@
+package gpu
+
+import (
+	"errors"
+	"fmt"
+	"log/slog"
+	"sync"
+
+	"github.com/shardfeed/shardfeed/pinned/cuda"
+	"github.com/shardfeed/shardfeed/trainer/cuda/internal/cudnn"
+	"github.com/shardfeed/shardfeed/trainer/cuda/internal/kernels"
+	"github.com/shardfeed/shardfeed/trainer/internal/precision"
+)
+
+// libraries holds what an Engine loads only when a model needs it.
+type libraries struct {
+	cudnn     *cudnn.Handle
+	cudnnErr  error // why cudnn is nil; both are nil before the first attempt
+	warnPlain sync.Once
+}
+
+// openCuDNN returns cuDNN, which it loads on the first call.
+func (e *Engine) openCuDNN(t *cuda.Thread) (*cudnn.Handle, error) {
+	l := &e.libraries
+	if l.cudnn == nil && l.cudnnErr == nil {
+		// Work on the compute stream runs in order, so cuDNN's trial can borrow the workspace of cuBLAS.
+		l.cudnn, l.cudnnErr = cudnn.Open(t, e.workspace.Addr)
+	}
+	return l.cudnn, l.cudnnErr
+}
+
+// CuDNN returns the name of the library that computes convolutions, such as "cuDNN 9.19". It loads the library, which
+// can take a second. If cuDNN is unavailable, the error says why, and convolutions use a slower implementation.
+func (e *Engine) CuDNN() (name string, err error) {
+	err = e.Device.Do(func(t *cuda.Thread) error {
+		h, err := e.openCuDNN(t)
+		if err == nil {
+			name = h.Name()
+		}
+		return err
+	})
+	return name, err
+}
+
+const cudnnAdvice = "run pip install nvidia-cudnn-cu12, or set SHARDFEED_CUDNN to the path of a libcudnn.so.9 that supports the GPU"
+
+// CheckPrecision returns an error unless models on e can compute in the named precision; see [Classifier].
+func (e *Engine) CheckPrecision(name string) error {
+	p, err := precision.Parse(name)
+	if err != nil {
+		return fmt.Errorf("gpu: %w", err)
+	}
+	if p != precision.BFloat16 {
+		return nil
+	}
+	if i := e.Device.Info(); 10*i.Major+i.Minor < kernels.BFloat16Capability {
+		return fmt.Errorf("gpu: the precision bfloat16 requires compute capability 8.0 (Ampere) or later, but GPU %d (%s) has %d.%d; "+
+			"use the precision tf32", i.Ordinal, i.Name, i.Major, i.Minor)
+	}
+	return e.Device.Do(func(t *cuda.Thread) error {
+		if _, err := e.openCuDNN(t); err != nil {
+			return fmt.Errorf("gpu: the precision bfloat16 requires cuDNN 9: %w; %s", err, cudnnAdvice)
+		}
+		return e.kernels.LoadBFloat16(t)
+	})
+}
+
+// prepareConvolution returns cuDNN's implementation of a convolution. If there is none, it returns nil, and warns the
+// first time.
+func (e *Engine) prepareConvolution(t *cuda.Thread, s cudnn.Shape, d cudnn.Direction, p precision.Precision) (*cudnn.Convolution, error) {
+	h, err := e.openCuDNN(t)
+	advice := cudnnAdvice
+	if err == nil {
+		var conv *cudnn.Convolution
+		if conv, err = h.Prepare(s, d, p); !errors.Is(err, cudnn.ErrUnsupported) {
+			return conv, err
+		}
+		advice = "a smaller batch may avoid this"
+	}
+	if !errors.Is(err, cudnn.ErrDisabled) {
+		e.libraries.warnPlain.Do(func() {
+			slog.Warn(fmt.Sprintf("gpu: a convolution is computed in float32 without cuDNN, which is much slower: %v; %s", err, advice))
+		})
+	}
+	return nil, nil
+}
+
+// unloadLibraries frees the programs of all models, cuDNN, cuBLAS and the kernels. If it fails, it may be called again.
+func (e *Engine) unloadLibraries(t *cuda.Thread) error {
+	for p := range e.programs {
+		if err := p.free(t); err != nil {
+			return err
+		}
+	}
+	if h := e.libraries.cudnn; h != nil {
+		if err := h.Close(); err != nil {
+			return err
+		}
+	}
+	return e.kernels.Unload(t)
+}
