@@ -146,9 +146,11 @@ func runLayer(
 func compareNorms(got, want trainer.Tensor, tolerance float64) error {
 	var difference, norm float64
 	for i, w := range want.Data {
-		difference = math.Hypot(difference, float64(got.Data[i]-w))
-		norm = math.Hypot(norm, float64(w))
+		d := float64(got.Data[i] - w)
+		difference += float64(d * d)
+		norm += float64(float64(w) * float64(w))
 	}
+	difference, norm = math.Sqrt(difference), math.Sqrt(norm)
 	if difference <= tolerance*norm {
 		return nil
 	}
