@@ -3,6 +3,7 @@ package optim
 import (
 	"errors"
 
+	"github.com/shardfeed/shardfeed/trainer"
 	"github.com/shardfeed/shardfeed/trainer/internal/builtin"
 )
 
@@ -10,9 +11,9 @@ func init() {
 	builtin.NewView = func(optimizer any) builtin.Optimizer {
 		switch o := optimizer.(type) {
 		case *SGD:
-			return &ddpHandle{base: &o.optimizerBase, schedule: &o.LR}
+			return &ddpHandle{base: &o.optimizerBase, schedule: &o.LR, clip: &o.Clip}
 		case *AdamW:
-			return &ddpHandle{base: &o.optimizerBase, schedule: &o.LR}
+			return &ddpHandle{base: &o.optimizerBase, schedule: &o.LR, clip: &o.Clip}
 		}
 		return nil
 	}
@@ -23,6 +24,7 @@ func init() {
 type ddpHandle struct {
 	base     *optimizerBase
 	schedule *Schedule
+	clip     *Clip
 	wasOwner bool
 }
 
@@ -46,7 +48,20 @@ func (v *ddpHandle) HasOtherOwner() bool { return v.base.owner != nil && v.base.
 // PinRate implements builtin.Optimizer.
 func (v *ddpHandle) PinRate(step int) float64 {
 	v.base.cachedRate = cachedRate{isSet: true, step: step, rate: v.schedule.rateAt(step)}
+	v.base.queuedSquares = nil
 	return v.base.cachedRate.rate
+}
+
+// QueueNorm implements builtin.Optimizer.
+func (v *ddpHandle) QueueNorm(update any) (err error) {
+	u := update.(trainer.Update)
+	d, ok := u.Grad.Device().(interface {
+		QueueSquares(trainer.Floats, []trainer.ParamRange) ([]float64, error)
+	})
+	if ok && *v.clip != (Clip{}) {
+		v.base.queuedSquares, err = d.QueueSquares(u.Grad, u.Params)
+	}
+	return err
 }
 
 // cachedRate stores the learning rate that the ranks compared for an update, so that the optimizer uses the same

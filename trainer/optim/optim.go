@@ -70,6 +70,8 @@ type optimizerBase struct {
 
 	owner      *ddpHandle // identifies the DDP that owns state; nil if none does
 	cachedRate cachedRate
+	// queuedSquares has the result of Device.Squares for the next update, if a DDP has computed it in advance.
+	queuedSquares []float64
 }
 
 // Norm returns the norm of all gradients in the last Update, after Scale and
@@ -164,6 +166,8 @@ type settings struct {
 // prepareStep validates u, and computes the inputs that both SGD and AdamW need: a Step with the gradient scaling,
 // clipping and weight decay, and the learning rate. On error, the parameters and state vectors are unchanged.
 func (m *optimizerBase) prepareStep(u trainer.Update, s settings) (step Step, rate float64, err error) {
+	squares := m.queuedSquares
+	m.queuedSquares = nil
 	if err := m.checkUpdate(u); err != nil {
 		return Step{}, 0, err
 	}
@@ -182,7 +186,7 @@ func (m *optimizerBase) prepareStep(u trainer.Update, s settings) (step Step, ra
 	}
 	norm, scale := 0.0, u.Scale
 	if s.clip != (Clip{}) {
-		if norm, err = gradientNorm(u); err != nil {
+		if norm, err = gradientNorm(u, squares); err != nil {
 			return Step{}, 0, err
 		}
 		if s.clip.Norm > 0 {
@@ -251,10 +255,9 @@ func checkNonNegative(field string, x float64) error {
 }
 
 // gradientNorm returns the L2 norm of u's gradients after scaling by u.Scale. It returns an error if a gradient is
-// NaN or infinite.
-func gradientNorm(u trainer.Update) (float64, error) {
-	var sums []float64 // per-parameter sums of squares, if computed on a device
-	if d := u.Value.Device(); d != nil {
+// NaN or infinite. sums has each parameter's sum of squares, if a device has already computed those.
+func gradientNorm(u trainer.Update, sums []float64) (float64, error) {
+	if d := u.Value.Device(); d != nil && sums == nil {
 		var err error
 		if sums, err = d.(Device).Squares(u.Grad, u.Params); err != nil {
 			return 0, err

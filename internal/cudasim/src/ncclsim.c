@@ -28,7 +28,7 @@
 #include "numbers.h"
 
 typedef enum { OK, UNHANDLED_CUDA, SYSTEM, INTERNAL, ARGUMENT, USAGE, REMOTE, IN_PROGRESS } result_t;
-typedef enum { UINT8 = 1, FLOAT32 = 7, BFLOAT16 = 9 } type_t;
+typedef enum { UINT8 = 1, FLOAT32 = 7, FLOAT64 = 8, BFLOAT16 = 9 } type_t;
 typedef enum { SUM = 0, AVG = 4 } op_t;
 typedef enum { ALL_REDUCE, BROADCAST, ALL_GATHER } kind_t;
 static const char *const kinds[] = {"ncclAllReduce", "ncclBroadcast", "ncclAllGather"};
@@ -127,7 +127,7 @@ static void need_context(const char *name, const comm_t *c) {
 		if (code) return code;  \
 	} while (0)
 
-static size_t size_of(int type) { return type == FLOAT32 ? 4 : type == BFLOAT16 ? 2 : type == UINT8 ? 1 : 0; }
+static size_t size_of(int type) { return type == FLOAT64 ? 8 : type == FLOAT32 ? 4 : type == BFLOAT16 ? 2 : type == UINT8 ? 1 : 0; }
 
 // barrier waits until all ranks have called it. It returns false after an
 // abort.
@@ -152,7 +152,11 @@ static void reduce(comm_t *c, void *to, size_t n, int type, int op) {
 	const shared_t *s = c->shared;
 	float scale = op == AVG ? 1.0f / (float)c->size : 1;
 	for (size_t i = 0; i < n; i++) {
-		if (type == FLOAT32) {
+		if (type == FLOAT64) {
+			double sum = ((const double *)s->data[0])[i] * scale;
+			for (int r = 1; r < c->size; r++) sum += ((const double *)s->data[r])[i] * scale;
+			((double *)to)[i] = sum;
+		} else if (type == FLOAT32) {
 			float sum = ((const float *)s->data[0])[i] * scale;
 			for (int r = 1; r < c->size; r++) sum += ((const float *)s->data[r])[i] * scale;
 			((float *)to)[i] = sum;

@@ -12,6 +12,7 @@ import (
 	"github.com/shardfeed/shardfeed/trainer/internal/columns"
 	"github.com/shardfeed/shardfeed/trainer/internal/modelstate"
 	"github.com/shardfeed/shardfeed/trainer/internal/precision"
+	"github.com/shardfeed/shardfeed/trainer/internal/schedule"
 	"github.com/shardfeed/shardfeed/trainer/nn"
 )
 
@@ -66,6 +67,8 @@ type pass struct {
 	rows int
 	work []func(t *cuda.Thread) error // not yet queued
 
+	step schedule.Step // runs the exchanges on the GPU; nil if they go through the host
+
 	results []byte // receives Plan.Results or Plan.Output
 }
 
@@ -87,11 +90,17 @@ func (n *network) newPass(ctx context.Context, net []nn.Layer, params []*trainer
 	return p, err
 }
 
-// run computes the request, and waits for the GPU. p.results is then valid until the model's next pass.
-func (p *pass) run() (err error) {
+// run computes the request, and waits for the GPU. p.results is then valid until the model's next pass. If
+// begin is not nil, the pass announces its communication to it.
+func (p *pass) run(begin schedule.Begin) (err error) {
 	output := cmp.Or(p.Results, p.Output)
 	if p.results, err = p.n.hostBuffer(&p.n.results, output.Bytes()); err != nil {
 		return err
+	}
+	if begin != nil {
+		if p.step, err = begin(p.ctx, p.stages()); err != nil {
+			return err
+		}
 	}
 	for i, s := range p.Segments {
 		p.add(func(t *cuda.Thread) error { return p.queueSegment(t, i, p.n.arena.Addr) })
@@ -108,6 +117,22 @@ func (p *pass) run() (err error) {
 	}
 	// This wait also covers the checks of the gradients that ready has queued, whose results the caller needs next.
 	return p.flushAndWait()
+}
+
+// stages describes the communication after each segment.
+func (p *pass) stages() []schedule.Stage {
+	stages := make([]schedule.Stage, len(p.Segments))
+	for i, s := range p.Segments {
+		stages[i].Ready = s.Ready
+		if s.Exchange != nil {
+			stages[i].Statistics, stages[i].Group = p.statistics(s.Exchange), s.Exchange.Layer.Group
+		}
+	}
+	return stages
+}
+
+func (p *pass) statistics(x *plan.Exchange) schedule.Call {
+	return schedule.Call{Kind: schedule.Statistics, Addr: x.Totals.Addr(p.n.arena.Addr), Len: x.Totals.Channels}
 }
 
 // finishSegment does the host's work after s.
@@ -179,6 +204,19 @@ func (p *pass) addSeeds(random nn.Pass, state *modelstate.Param) error {
 
 // exchange sums the statistics of a synchronized BatchNorm over all ranks.
 func (p *pass) exchange(x *plan.Exchange) error {
+	if p.step == nil {
+		return p.exchangeOnHost(x)
+	}
+	if p.step.Rows()*x.Area == 1 {
+		return plan.ErrOneValue
+	}
+	if err := p.flush(); err != nil {
+		return err
+	}
+	return p.step.Queue(p.ctx, p.statistics(x))
+}
+
+func (p *pass) exchangeOnHost(x *plan.Exchange) error {
 	host, err := p.n.hostBuffer(&p.n.totals, 8*x.Totals.Channels)
 	if err != nil {
 		return err

@@ -26,6 +26,12 @@ type pendingCall struct {
 	done    chan struct{} // closed when the operation has finished and err is set
 	err     error
 
+	isStatistics bool // whether values are float64, for whose sum the compute stream waits
+
+	// These fields are used only by a step; see step.go.
+	parts  []*pendingCall // the collectives that have been queued
+	queued chan struct{}  // closed when parts and end are final; end stays nil if the GPU has failed
+
 	hasSlowStart atomic.Bool // whether NCCL has been slow to start the operation on some rank
 }
 
@@ -62,16 +68,9 @@ func (g *Group) startCollective(ctx context.Context, op collective.Op, v trainer
 	}
 	var ready *cuda.Event // completes when the previously queued computation has finished
 	if g.comm != nil && v.Len() > 0 {
-		err := g.e.Device.Do(func(t *cuda.Thread) (err error) {
-			ready, err = t.RecordTime(t.Compute())
-			return err
-		})
-		if err != nil {
+		if ready, err = g.recordReady(); err != nil {
 			return nil, err
 		}
-		g.mu.Lock()
-		g.readyEvents[ready] = true
-		g.mu.Unlock()
 	}
 	var call *pendingCall // nil if the GPU has no work
 	n, err := g.ranks.Start(&agreement.Call{Ctx: ctx, Op: op, Perform: func(seq uint64) error {
@@ -114,7 +113,22 @@ func (g *Group) waitForResult(ctx context.Context, call *pendingCall) error {
 	return call.err
 }
 
-// releaseEvent releases a CUDA event that startCollective recorded, and stops tracking it.
+// recordReady records an event after the queued computation. Close releases it, unless releaseEvent does.
+func (g *Group) recordReady() (ready *cuda.Event, err error) {
+	err = g.e.Device.Queue(func(t *cuda.Thread) (err error) {
+		ready, err = t.RecordTime(t.Compute())
+		return err
+	})
+	if err != nil {
+		return nil, err
+	}
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	g.readyEvents[ready] = true
+	return ready, nil
+}
+
+// releaseEvent releases a CUDA event that recordReady recorded, and stops tracking it.
 func (g *Group) releaseEvent(ready *cuda.Event) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -134,26 +148,40 @@ func (g *Group) dispatch(op collective.Op, seq uint64, call *pendingCall, launch
 	}
 	g.connected[op.Kind] = true
 	if err := launch(); err != nil {
-		call.end.Release()
-		err = fmt.Errorf("nccl: %s: %w", call.name, g.explainError(err))
-		g.ranks.Abort(err)
-		return err
+		return g.failLaunch(call, err)
 	}
 	g.lastCall = call
 	g.pending <- call
 	return nil
 }
 
+// failLaunch aborts the group, because call could not be queued, and returns the error.
+func (g *Group) failLaunch(call *pendingCall, err error) error {
+	call.end.Release()
+	err = fmt.Errorf("nccl: %s: %w", call.name, g.explainError(err))
+	g.ranks.Abort(err)
+	return err
+}
+
+// growBFloat16Buffers makes space for n values, if the group sends gradients as bfloat16.
+func (g *Group) growBFloat16Buffers(n int) error {
+	if !g.cfg.BFloat16 || g.sendBuf.Len >= 2*n {
+		return nil
+	}
+	if g.lastCall != nil {
+		<-g.lastCall.done // the previous call may be using the buffers that Grow replaces
+	}
+	return cmp.Or(g.e.Grow(&g.sendBuf, 2*n), g.e.Grow(&g.recvBuf, 2*n))
+}
+
 // launch queues an all-reduce or a broadcast on the group's CUDA stream, and records its completion event in
 // call.end.
 func (g *Group) launch(ctx context.Context, op collective.Op, call *pendingCall) error {
 	v := call.values
-	n, useBFloat16 := v.Len(), g.cfg.BFloat16 && op.Kind != collective.Broadcast
-	if useBFloat16 && g.sendBuf.Len < 2*n {
-		if g.lastCall != nil {
-			<-g.lastCall.done // the previous call may be using the buffers that Grow replaces
-		}
-		if err := cmp.Or(g.e.Grow(&g.sendBuf, 2*n), g.e.Grow(&g.recvBuf, 2*n)); err != nil {
+	isGradients := op.Kind == collective.AllReduce && !call.isStatistics
+	n, useBFloat16 := v.Len(), g.cfg.BFloat16 && isGradients
+	if useBFloat16 {
+		if err := g.growBFloat16Buffers(n); err != nil {
 			return err
 		}
 	}
@@ -170,6 +198,8 @@ func (g *Group) launch(ctx context.Context, op collective.Op, call *pendingCall)
 			switch {
 			case op.Kind == collective.Broadcast:
 				return g.comm.Broadcast(v.Addr(), n, int(op.Root), g.stream)
+			case call.isStatistics:
+				return g.comm.AllReduce(v.Addr(), v.Addr(), n, comm.Float64, g.stream)
 			case useBFloat16:
 				return g.comm.AllReduce(g.sendBuf.Addr, g.recvBuf.Addr, n, comm.BFloat16, g.stream)
 			}
@@ -182,7 +212,9 @@ func (g *Group) launch(ctx context.Context, op collective.Op, call *pendingCall)
 				return err
 			}
 		}
-		call.end, err = t.RecordTime(g.stream)
+		if call.end, err = t.RecordTime(g.stream); err == nil && call.isStatistics {
+			err = t.Join(t.Compute(), call.end)
+		}
 		return err
 	})
 }
@@ -237,13 +269,29 @@ func (g *Group) watch() {
 		g.setRunning(call)
 		call.err = g.waitForCompletion(call)
 		g.setRunning(nil)
-		if call.err == nil && call.ready != nil {
-			call.err = g.recordTiming(call)
-			g.ranks.Abort(call.err)
+		for _, c := range append(call.parts, call) {
+			switch {
+			case c.isStatistics:
+				g.releaseEvent(c.ready)
+			case call.err == nil && c.ready != nil:
+				call.err = g.recordTiming(c)
+				g.ranks.Abort(call.err)
+			}
+			c.end.Release()
 		}
-		call.end.Release()
 		close(call.done)
 	}
+}
+
+// waitForEnd waits until the GPU has reached call.end.
+func (g *Group) waitForEnd(call *pendingCall) error {
+	if call.queued != nil {
+		<-call.queued
+	}
+	if call.end == nil {
+		return errBroken
+	}
+	return g.e.Device.Wait(context.Background(), call.end)
 }
 
 // waitForCompletion waits for call to finish on the GPU, while polling for NCCL errors and enforcing the timeout. All
@@ -251,8 +299,9 @@ func (g *Group) watch() {
 func (g *Group) waitForCompletion(call *pendingCall) error {
 	begin := time.Now()
 	defer g.listenForSlowStart(call)()
+	defer g.announceWaiting(call)()
 	ended := make(chan error, 1)
-	go func() { ended <- g.e.Device.Wait(context.Background(), call.end) }()
+	go func() { ended <- g.waitForEnd(call) }()
 	poll := time.NewTicker(50 * time.Millisecond)
 	defer poll.Stop()
 	failed := g.ranks.Failed()
@@ -292,6 +341,9 @@ func (g *Group) checkProgress(call *pendingCall, elapsed time.Duration) error {
 	const headStart = time.Second
 	if timeout == 0 || elapsed <= timeout+headStart {
 		return nil
+	}
+	if silent := g.silentRanks(call); len(silent) > 0 {
+		return g.ranks.FailTimedOut(call.name, silent)
 	}
 	return fmt.Errorf("nccl: %s did not finish within %v even though all ranks started it (%w); "+
 		"a rank, a GPU or a link between GPUs may be hung; try setting NCCL_P2P_DISABLE=1 to disable peer-to-peer transfers",

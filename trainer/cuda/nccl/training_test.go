@@ -30,12 +30,18 @@ import (
 type trainingProgram func(ctx context.Context, g *nccl.Group, e *gpu.Engine) error
 
 var trainingPrograms = map[string]trainingProgram{
-	"trace mlp":    traceStep(nn.MLP(144, 32, 4)),
-	"trace resnet": traceStep(nn.SmallResNet(1, 12, 12, 4)),
-	"bad label":    failStep(0.5, 4, nil),
-	"not finite":   failStep(float32(math.NaN()), 0, nil),
-	"dies":         failStep(0.5, 0, func(context.CancelCauseFunc) { syscall.Kill(os.Getpid(), syscall.SIGKILL) }),
-	"cancels":      failStep(0.5, 0, func(cancel context.CancelCauseFunc) { cancel(errors.New("the user has canceled")) }),
+	"trace mlp":        traceStep(nn.MLP(144, 32, 4), false),
+	"trace resnet":     traceStep(nn.SmallResNet(1, 12, 12, 4), false),
+	"trace wrapped":    traceStep(nn.SmallResNet(1, 12, 12, 4), true),
+	"deep":             traceDeepStep,
+	"uneven":           trainUnevenly,
+	"synchronized":     trainSynchronized(func(int) (int, bool) { return 2, true }),
+	"different layers": trainSynchronized(func(rank int) (int, bool) { return 2, rank == 0 }),
+	"one row":          trainSynchronized(func(rank int) (int, bool) { return rank, true }),
+	"bad label":        failStep(0.5, 4, nil),
+	"not finite":       failStep(float32(math.NaN()), 0, nil),
+	"dies":             failStep(0.5, 0, func(context.CancelCauseFunc) { syscall.Kill(os.Getpid(), syscall.SIGKILL) }),
+	"cancels":          failStep(0.5, 0, func(cancel context.CancelCauseFunc) { cancel(errors.New("the user has canceled")) }),
 }
 
 // observedClassifier calls afterLastGradient, if it is set, once DDP has been told of all gradients.
@@ -59,6 +65,11 @@ func withBatch(ctx context.Context, e *gpu.Engine, rank int, pixel float32, labe
 	if err != nil {
 		return err
 	}
+	return onGPU(ctx, e, b, f)
+}
+
+// onGPU calls f with a copy of b on the GPU.
+func onGPU(ctx context.Context, e *gpu.Engine, b *batch.Batch, f func(*batch.Batch) error) error {
 	memory, err := e.Device.Alloc(b.Bytes())
 	if err != nil {
 		return err
@@ -74,10 +85,14 @@ func withBatch(ctx context.Context, e *gpu.Engine, rank int, pixel float32, labe
 }
 
 // traceStep returns a program that prints the collectives and waits of its fourth step. Earlier steps allocate
-// memory, and compare the ranks' parameters.
-func traceStep(net []nn.Layer) trainingProgram {
+// memory, and compare the ranks' parameters. If wrap is set, rank 1 wraps its model in a custom type.
+func traceStep(net []nn.Layer, wrap bool) trainingProgram {
 	return func(ctx context.Context, g *nccl.Group, e *gpu.Engine) error {
-		ddp, err := trainer.New(ctx, g, &gpu.Classifier{Net: net}, &optim.SGD{Momentum: 0.9}, trainer.Config{})
+		var model trainer.Model[*batch.Batch] = &gpu.Classifier{Net: net}
+		if wrap && g.Rank() == 1 {
+			model = &observedClassifier{Classifier: gpu.Classifier{Net: net}}
+		}
+		ddp, err := trainer.New(ctx, g, model, &optim.SGD{Momentum: 0.9}, trainer.Config{})
 		if err != nil {
 			return err
 		}
@@ -97,12 +112,13 @@ func traceStep(net []nn.Layer) trainingProgram {
 }
 
 // The host queues the check for NaN and then the all-reduce before it waits for the GPU. It then waits once for the
-// backward pass, once for the all-reduce, and once for the broadcast if the model has buffers.
+// backward pass, and once for the collectives. If any rank has a custom model, all wait for the broadcast separately.
 func TestStepQueuesAllReduceBeforeWaiting(t *testing.T) {
 	requireSimulatedGPUs(t)
 	for model, want := range map[string]string{
-		"mlp":    "last_not_finite ncclAllReduce wait wait",
-		"resnet": "last_not_finite ncclAllReduce wait wait ncclBroadcast wait",
+		"mlp":     "last_not_finite ncclAllReduce wait wait",
+		"resnet":  "last_not_finite ncclBroadcast ncclAllReduce wait wait",
+		"wrapped": "last_not_finite ncclAllReduce wait wait ncclBroadcast wait",
 	} {
 		for _, policy := range []string{"eager", "random", "lazy"} {
 			for rank, got := range runRanks(t, 2, "trace "+model, []string{"SIM_POLICY=" + policy}) {
@@ -119,7 +135,11 @@ func TestStepQueuesAllReduceBeforeWaiting(t *testing.T) {
 func failStep(pixel float32, label int64, disturb func(context.CancelCauseFunc)) trainingProgram {
 	return func(ctx context.Context, g *nccl.Group, e *gpu.Engine) error {
 		model := &observedClassifier{Classifier: gpu.Classifier{Net: nn.MLP(144, 32, 4)}}
-		ddp, err := trainer.New(ctx, g, model, &optim.SGD{LR: optim.Constant(0.1)}, trainer.Config{})
+		var trained trainer.Model[*batch.Batch] = model
+		if os.Getenv("PLAIN_MODEL") != "" { // its collectives are scheduled
+			trained = &model.Classifier
+		}
+		ddp, err := trainer.New(ctx, g, trained, &optim.SGD{LR: optim.Constant(0.1)}, trainer.Config{})
 		if err != nil {
 			return err
 		}

@@ -28,7 +28,7 @@ const maxRelayBytes = 1024
 // in the same order on all ranks.
 type Group struct {
 	// Gather performs a large all-gather with the library, once the Hub has confirmed that all inputs have the same
-	// length. It is called in place of Call.Perform, and returns the data concatenated in rank order. Set it once the
+	// length. It is called before Call.Perform, and returns the data concatenated in rank order. Set it once the
 	// library is initialized. While it is nil, the Hub relays all data.
 	Gather func(c *Call, seq uint64) ([]byte, error)
 	// LastProgress returns the latest time at which the other ranks were known to be working on an earlier call that
@@ -221,12 +221,19 @@ func (g *Group) Start(c *Call) (id uint64, err error) {
 func (g *Group) Wait(id uint64) error { return g.calls.Wait(id) }
 
 // WaitForAll is like Wait, for all calls that have been started.
-func (g *Group) WaitForAll() error { return g.calls.Wait(g.calls.LastStarted()) }
+func (g *Group) WaitForAll() error { return g.calls.Wait(g.Started()) }
+
+// Started returns the number of calls that have been started.
+func (g *Group) Started() uint64 { return g.calls.LastStarted() }
 
 // AllGather returns the data passed by every rank, indexed by rank. The lengths may differ. The caller owns the
 // result.
 func (g *Group) AllGather(ctx context.Context, data []byte) (all [][]byte, err error) {
-	c := &Call{Ctx: ctx, Op: collective.Op{Kind: collective.AllGather, Length: uint64(len(data))}, Data: data}
+	return g.Exchange(&Call{Ctx: ctx, Op: collective.Op{Kind: collective.AllGather, Length: uint64(len(data))}, Data: data})
+}
+
+// Exchange runs c, whose kind gathers data, and returns the Data of every rank.
+func (g *Group) Exchange(c *Call) (all [][]byte, err error) {
 	id, err := g.Start(c)
 	if err == nil {
 		err = g.Wait(id)
@@ -244,11 +251,11 @@ func (g *Group) execute(c *Call, seq uint64) (err error) {
 			return err
 		}
 	}
-	if c.Perform != nil {
-		return c.Perform(seq)
-	}
-	if c.result == nil {
+	if c.Kind.Gathers() && c.result == nil {
 		c.result, err = g.gatherEqualSizes(c, seq)
+	}
+	if err == nil && c.Perform != nil {
+		err = c.Perform(seq)
 	}
 	return err
 }
@@ -304,18 +311,24 @@ func (g *Group) waitForAllRanks(c *Call, seq uint64) (all [][]byte, err error) {
 		missing = []int{0} // blame rank 0, which runs the Hub
 	}
 	if err == timeoutErr {
-		err = fmt.Errorf("%s: timed out waiting for all ranks to reach collective operation %v (call %d): "+
-			"%s not arrived %w; a rank may be suspended or hung, or the timeout may be too short",
-			g.name, c.Op, seq, collective.FormatRanksWithVerb(missing), err)
-		if g.failLocally(err) {
-			g.store.FailRank(missing[0], err)
-		}
-		return nil, err
+		return nil, g.FailTimedOut(fmt.Sprintf("%v (call %d)", c.Op, seq), missing)
 	}
 	err = fmt.Errorf("%s: stopped waiting for collective operation %v (call %d): %w; %s not arrived at this operation",
 		g.name, c.Op, seq, err, collective.FormatRanksWithVerb(missing))
 	g.Abort(err)
 	return nil, err
+}
+
+// FailTimedOut makes the group fail, because the missing ranks have not reached the named call within the timeout. It
+// returns that error.
+func (g *Group) FailTimedOut(call string, missing []int) error {
+	err := fmt.Errorf("%s: timed out waiting for all ranks to reach collective operation %s: "+
+		"%s not arrived within %v: %w; a rank may be suspended or hung, or the timeout may be too short",
+		g.name, call, collective.FormatRanksWithVerb(missing), g.timeout, context.DeadlineExceeded)
+	if g.failLocally(err) {
+		g.store.FailRank(missing[0], err)
+	}
+	return err
 }
 
 // waitWhileProgressing waits until the group's timeout has passed since g.LastProgress, or until ctx is done.

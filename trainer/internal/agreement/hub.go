@@ -140,7 +140,7 @@ func (h *Hub) handlePost(rank int, m message) error {
 	}
 	h.lastOp = m.op
 	reply := message{kind: msgAgreed, seq: m.seq}
-	if m.op.Kind == collective.AllGather {
+	if m.op.Kind.Gathers() {
 		reply.kind, reply.payload = c.allGatherReply()
 	}
 	h.broadcast(reply)

@@ -16,6 +16,9 @@ type Optimizer interface {
 	HasOtherOwner() bool
 	// PinRate returns the learning rate for step, and makes the next Update use that same value.
 	PinRate(step int) float64
+	// QueueNorm queues the norm of the gradients in a trainer.Update on their GPU, if the optimizer clips them. The
+	// next Update uses the result, so the caller must wait for the GPU first. PinRate discards the result.
+	QueueNorm(update any) error
 }
 
 // NewView returns a new handle on optimizer, or nil if its concrete type is not *optim.SGD or *optim.AdamW. Package

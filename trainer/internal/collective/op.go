@@ -13,8 +13,8 @@ import (
 // Op describes a collective operation to the other ranks.
 type Op struct {
 	Kind   Kind
-	Root   uint32 // source rank of a broadcast
-	Length uint64 // number of float32 values, or of bytes for an all-gather
+	Root   uint32 // source rank of a broadcast, or the checksum of a step's operations
+	Length uint64 // number of float32 values, of bytes for an all-gather, or of operations for a step
 	Offset uint64 // byte offset of the buffer within the rank's allocated memory
 }
 
@@ -27,7 +27,11 @@ const (
 	AllGather
 	Broadcast
 	AllReduce
+	Step // the list of a training step's operations; the ranks also gather some data
 )
+
+// Gathers reports whether every rank receives the data that each rank passes to an operation of kind k.
+func (k Kind) Gathers() bool { return k == AllGather || k == Step }
 
 // String returns a description such as "broadcast of 7 values from rank 0".
 func (o Op) String() string {
@@ -38,6 +42,8 @@ func (o Op) String() string {
 		return fmt.Sprintf("all-gather of %d bytes", o.Length)
 	case Broadcast:
 		return fmt.Sprintf("broadcast of %d values from rank %d", o.Length, o.Root)
+	case Step:
+		return fmt.Sprintf("training step (collectives: %d, checksum: %08x)", o.Length, o.Root)
 	default:
 		return fmt.Sprintf("all-reduce of %d values", o.Length)
 	}

@@ -4,6 +4,8 @@
 // layer that several models share.
 package modelstate
 
+import "github.com/shardfeed/shardfeed/trainer/internal/schedule"
+
 // Param is the state of one trainer.Param.
 type Param struct {
 	// Uint8 is used only in a model's first parameter, whose layer receives the input.
@@ -12,6 +14,14 @@ type Param struct {
 	Masks *Masks
 	// EndsBucket indicates that the parameter's gradient is the last of an all-reduce bucket that a backward pass computes.
 	EndsBucket bool
+
+	// The remaining fields are used only in a model's first parameter.
+
+	// SchedulingModel is the model that has initialized the parameter, if its passes call BeginStep. A DDP compares it
+	// with its own model, because a type that wraps it may run code of the user during a step.
+	SchedulingModel any
+	// BeginStep is set while a DDP that can schedule collectives runs a pass.
+	BeginStep schedule.Begin
 }
 
 // Of returns the state of a *trainer.Param. Package trainer sets this variable, which avoids an import cycle.

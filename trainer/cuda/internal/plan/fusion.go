@@ -40,18 +40,21 @@ const (
 type normalization struct {
 	*nn.BatchNorm
 	table *Tensor
+	area  int // the values of a channel in one row
 	count int // the values of a channel in this rank's batch; 0 if the layer uses its running statistics
 }
 
 func (c *compiler) isSynchronized(l *nn.BatchNorm) bool {
-	return c.Train && !l.Frozen && l.Group != nil
+	return c.Train && !l.Frozen && hasOtherRanks(l)
 }
+
+func hasOtherRanks(l *nn.BatchNorm) bool { return l.Group != nil && l.Group.Size() > 1 }
 
 // batchNorm appends the operations that compute the statistics of x.
 func (c *compiler) batchNorm(l *nn.BatchNorm, x *value) fusion {
 	c.layer = l.Name
 	x = c.withChannels(x, l.Channels)
-	n := &normalization{BatchNorm: l, table: c.newTensor(normRows, 1, x.Pitch(), Float32)}
+	n := &normalization{BatchNorm: l, area: x.Area, table: c.newTensor(normRows, 1, x.Pitch(), Float32)}
 	if c.Train && !l.Frozen {
 		n.count = x.pixels()
 	}
@@ -80,7 +83,7 @@ func (c *compiler) exchange(n *normalization, partial *Tensor) *Tensor {
 	pitch := partial.Channels
 	totals := c.newVector(2*pitch+1, Wide)
 	c.launch(kernels.Finish("finish_totals", pitch), totals, partial, float64(n.count), partial.Rows, pitch)
-	c.segment.Exchange = &Exchange{n.BatchNorm, totals}
+	c.segment.Exchange = &Exchange{n.BatchNorm, n.area, totals}
 	c.endSegment()
 	return totals
 }

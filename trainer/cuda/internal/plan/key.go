@@ -46,7 +46,7 @@ func appendFields(key []byte, l nn.Layer) (_ []byte, err error) {
 	case *nn.Conv2D:
 		return appendNumbers(key, l.In, l.Out, l.Height, l.Width, l.Kernel, l.Stride, l.Padding, boolToInt(l.NoBias)), nil
 	case *nn.BatchNorm:
-		return appendNumbers(key, l.Channels, boolToInt(l.Frozen), boolToInt(l.Group != nil)), nil
+		return appendNumbers(key, l.Channels, boolToInt(l.Frozen), boolToInt(hasOtherRanks(l))), nil
 	case *nn.ReLU:
 		return key, nil
 	case *nn.MaxPool2D:

@@ -62,13 +62,14 @@ type Segment struct {
 	Ops []Op
 
 	Ready         []int     // the indices of the parameters whose gradients are now complete, last first
-	Exchange      *Exchange // statistics that the host must now sum over all ranks, or nil
+	Exchange      *Exchange // statistics that must now be summed over all ranks, or nil
 	NeedsGradient bool      // whether the host must now compute Plan.OutputGradient from Plan.Output
 }
 
 // Exchange describes the statistics of a synchronized BatchNorm.
 type Exchange struct {
 	Layer  *nn.BatchNorm
+	Area   int     // the number of values in a channel of one row; a rank without rows may not know it
 	Totals *Tensor // float64 sums, followed by the number of values in a channel
 }
 

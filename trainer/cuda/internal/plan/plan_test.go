@@ -7,11 +7,11 @@ import (
 	"testing"
 
 	_ "github.com/shardfeed/shardfeed/internal/testsupport/testenv"
+	"github.com/shardfeed/shardfeed/trainer"
 	"github.com/shardfeed/shardfeed/trainer/cuda/internal/cudnn"
 	"github.com/shardfeed/shardfeed/trainer/cuda/internal/kernels"
 	"github.com/shardfeed/shardfeed/trainer/internal/modelstate"
 	"github.com/shardfeed/shardfeed/trainer/nn"
-	"github.com/shardfeed/shardfeed/trainer/ranks/local"
 )
 
 func compileNet(t *testing.T, net []nn.Layer, c Config) *Plan {
@@ -73,9 +73,13 @@ func TestSegmentsEndAtBuckets(t *testing.T) {
 	}
 }
 
+type twoRanks struct{ trainer.AllGatherer }
+
+func (twoRanks) Size() int { return 2 }
+
 // A rank without rows doesn't know the shape of the input, but must make the same exchanges as the other ranks.
 func TestExchangesDoNotDependOnRows(t *testing.T) {
-	norm := func(name string) nn.Layer { return &nn.BatchNorm{Name: name, Channels: 2, Group: new(local.Group)} }
+	norm := func(name string) nn.Layer { return &nn.BatchNorm{Name: name, Channels: 2, Group: twoRanks{}} }
 	net := []nn.Layer{norm("a"), &nn.Residual{
 		Main:     []nn.Layer{norm("b"), &nn.MaxPool2D{Height: 3, Width: 3, Size: 1}},
 		Shortcut: []nn.Layer{norm("c")},
