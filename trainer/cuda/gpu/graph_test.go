@@ -9,6 +9,7 @@ import (
 	"reflect"
 	"slices"
 	"testing"
+	"time"
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/cudasim"
@@ -198,4 +199,35 @@ func TestOutOfMemorySaysWhatTheBatchNeeds(t *testing.T) {
 	_, err = p.device.Step(t.Context(), copyToGPU(t, e, randomBatch[int64](t, 1, 1<<16, 1, 2, 0)), 1, func(int) {})
 	wantError(t, "Step", err, "layer fc1: a tensor has 2147483648 values")
 	p.checkLogitsMatch(t, "after the error", e, small)
+}
+
+// A step that is canceled before the GPU has read its Dropout seeds does not let the next step overwrite them.
+func TestStepAfterCanceledStep(t *testing.T) {
+	requireSimulator(t)
+	e := openGPU(t)
+	p := newModelPair(t, e, smallCNN, nil)
+	first, second := copyToGPU(t, e, randomBatch[int64](t, 1, 6, 144, 4, 0)), copyToGPU(t, e, randomBatch[int64](t, 2, 6, 144, 4, 0))
+	_, err := p.device.Step(t.Context(), first, 1, func(int) {})
+	must(t, err, e.Device.Do(func(th *cuda.Thread) error { return th.Pause(th.Compute(), time.Second) }))
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	if _, err := p.device.Step(ctx, first, 1, func(int) { cancel() }); err != nil && !errors.Is(err, context.Canceled) {
+		t.Fatal(err)
+	}
+	_, err = p.device.Step(t.Context(), second, 1, func(int) {})
+	if violations := cudasim.Violations(); err != nil || len(violations) > 0 {
+		t.Errorf("got the error %v and the violations %q", err, violations)
+	}
+}
+
+// The verdict of a check waits for the GPU if nothing else has.
+func TestVerdictWaitsForTheCheck(t *testing.T) {
+	e := openGPU(t)
+	values := newGPUFloats(t, e, []float32{0, float32(math.NaN())})
+	must(t, e.Device.Do(func(th *cuda.Thread) error { return th.Pause(th.Compute(), 100*time.Millisecond) }))
+	verdict, err := values.CheckFinite()
+	must(t, err)
+	if last, err := verdict(); last != 1 || err != nil {
+		t.Errorf("the verdict is %d, %v, want 1", last, err)
+	}
 }

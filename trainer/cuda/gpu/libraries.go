@@ -17,6 +17,7 @@ type libraries struct {
 	cudnn     *cudnn.Handle
 	cudnnErr  error // why cudnn is nil; both are nil before the first attempt
 	warnPlain sync.Once
+	refused   map[convolutionKey]error // the convolutions that cuDNN has accepted, but then refused to compute
 }
 
 // openCuDNN returns cuDNN, which it loads on the first call.
@@ -67,19 +68,21 @@ func (e *Engine) CheckPrecision(name string) error {
 
 // prepareConvolution returns cuDNN's implementation of a convolution. If there is none, it returns nil, and warns the
 // first time.
-func (e *Engine) prepareConvolution(t *cuda.Thread, s cudnn.Shape, d cudnn.Direction, p precision.Precision) (*cudnn.Convolution, error) {
+func (e *Engine) prepareConvolution(t *cuda.Thread, key convolutionKey) (conv *cudnn.Convolution, err error) {
 	h, err := e.openCuDNN(t)
 	advice := cudnnAdvice
 	if err == nil {
-		var conv *cudnn.Convolution
-		if conv, err = h.Prepare(s, d, p); !errors.Is(err, cudnn.ErrUnsupported) {
+		if err = e.libraries.refused[key]; err == nil {
+			conv, err = h.Prepare(key.shape, key.direction, key.precision)
+		}
+		if !errors.Is(err, cudnn.ErrUnsupported) {
 			return conv, err
 		}
-		advice = "a smaller batch may avoid this"
+		advice = "another version of cuDNN or another batch size may be supported"
 	}
 	if !errors.Is(err, cudnn.ErrDisabled) {
 		e.libraries.warnPlain.Do(func() {
-			slog.Warn(fmt.Sprintf("gpu: a convolution is computed in float32 without cuDNN, which is much slower: %v; %s", err, advice))
+			slog.Warn(fmt.Sprintf("gpu: a convolution is computed as a matrix product, without cuDNN, which is much slower: %v; %s", err, advice))
 		})
 	}
 	return nil, nil

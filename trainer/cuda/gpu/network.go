@@ -22,6 +22,8 @@ type network struct {
 	programs []*program // the most recently used one comes last
 	key      []byte     // scratch buffer for the key of a program
 	scaling  columns.Uint8Scaling
+	// hasUnfinishedPass indicates that a pass has failed, so that its copies may still use the page-locked buffers.
+	hasUnfinishedPass bool
 
 	arena pinned.Mem // the tensors of the current program; all programs share it
 
@@ -47,12 +49,29 @@ func (n *network) program(net []nn.Layer, params []*trainer.Param, c plan.Config
 	}
 	if i := slices.IndexFunc(n.programs, func(p *program) bool { return p.key == string(n.key) }); i >= 0 {
 		p = n.programs[i]
-		n.programs = slices.Delete(n.programs, i, i+1)
-	} else if p, err = n.compile(net, params, c, prec); err != nil {
-		return nil, err
+		n.programs = append(slices.Delete(n.programs, i, i+1), p)
+		return p, n.growArena(p.Bytes, c.Rows) // a failure to grow it further may have freed it
+	}
+	for isUsable := false; !isUsable; { // each repetition has replaced a convolution that cuDNN has refused
+		if p, err = n.compile(net, params, c, prec); err != nil {
+			return nil, err
+		}
+		err = n.growArena(p.Bytes, c.Rows)
+		err = errors.Join(err, n.e.Device.Do(func(t *cuda.Thread) (trialErr error) {
+			if err == nil {
+				isUsable, trialErr = p.tryConvolutions(t, n.arena.Addr)
+			}
+			if isUsable {
+				return nil
+			}
+			return errors.Join(trialErr, p.free(t))
+		}))
+		if err != nil {
+			return nil, err
+		}
 	}
 	n.programs = append(n.programs, p)
-	return p, n.growArena(p.Bytes, c.Rows)
+	return p, nil
 }
 
 // compile compiles the program for n.key. If the model has too many, it first frees the least recently used one.

@@ -78,6 +78,12 @@ func (n *network) newPass(ctx context.Context, net []nn.Layer, params []*trainer
 	if err != nil {
 		return nil, fmt.Errorf("gpu: %w", err)
 	}
+	if n.hasUnfinishedPass {
+		if err := n.e.waitForCompute(ctx); err != nil {
+			return nil, err
+		}
+	}
+	n.hasUnfinishedPass = true
 	p := &pass{request: r, n: n, ctx: ctx, rows: r.batch.Rows()}
 	c := plan.Config{Rows: p.rows, Shape: r.input.Shape, Type: plan.Float32, Train: r.train, CrossEntropy: r.labels != nil}
 	if prec == precision.BFloat16 {
@@ -93,6 +99,7 @@ func (n *network) newPass(ctx context.Context, net []nn.Layer, params []*trainer
 // run computes the request, and waits for the GPU. p.results is then valid until the model's next pass. If
 // begin is not nil, the pass announces its communication to it.
 func (p *pass) run(begin schedule.Begin) (err error) {
+	defer func() { p.n.hasUnfinishedPass = err != nil }()
 	output := cmp.Or(p.Results, p.Output)
 	if p.results, err = p.n.hostBuffer(&p.n.results, output.Bytes()); err != nil {
 		return err
@@ -158,7 +165,7 @@ func (p *pass) finishSegment(s plan.Segment) error {
 // addInputs adds the work that fills the program's input tensors. It stays outside the graphs, because the batch's
 // address, the scale and the seeds change in every step.
 func (p *pass) addInputs(random nn.Pass, state *modelstate.Param) error {
-	if err := p.addSeeds(random, state); err != nil || p.rows == 0 {
+	if err := p.addSeeds(random, state); err != nil || p.input.Name == "" {
 		return err
 	}
 	divisor := float32(1)
@@ -170,6 +177,9 @@ func (p *pass) addInputs(random nn.Pass, state *modelstate.Param) error {
 		if isScaled {
 			divisor = 255
 		}
+	}
+	if p.rows == 0 {
+		return nil
 	}
 	ops := []plan.Op{plan.FromRows(p.Input, p.input.addr, p.input.Type, divisor, p.rows)}
 	if p.labels != nil {
@@ -283,10 +293,20 @@ func (p *pass) flush() error {
 	if len(p.work) == 0 {
 		return nil
 	}
+	if !p.isCaptured() { // the libraries may initialize for each thread, which must not happen during a capture
+		return p.n.e.Device.Do(p.queueWork)
+	}
 	return p.n.e.Device.Queue(p.queueWork)
 }
 
-func (p *pass) flushAndWait() error { return p.n.e.runAndWait(p.ctx, p.queueWork) }
+func (p *pass) flushAndWait() error {
+	if !p.isCaptured() {
+		if err := p.flush(); err != nil {
+			return err
+		}
+	}
+	return p.n.e.runAndWait(p.ctx, p.queueWork)
+}
 
 func (p *pass) queueWork(t *cuda.Thread) error {
 	for _, work := range p.work {

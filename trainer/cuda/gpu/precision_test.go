@@ -260,20 +260,22 @@ func compareWithFloat64(t *testing.T, e *gpu.Engine, net []nn.Layer, precision s
 }
 
 // A weight of 1+2^-14 survives only where the precision keeps all bits of float32. TF32 applies to convolutions alone.
+// One model changes between all precisions.
 func TestPrecisionSelectsTheRounding(t *testing.T) {
 	const size, weight = 64, 1 + 0x1p-14
 	e := openGPU(t)
 	b := copyToGPU(t, e, newBatch(t, batch.Step{Samples: make([]int, size)}, batch.Values("image", slices.Repeat([]float32{1}, size*size*64), size*64)))
-	for precision, want := range map[string][2]bool{"float32": {true, true}, "": {true, false}, "tf32": {true, false}, "bfloat16": {false, false}} {
-		for i, l := range []nn.Layer{
-			&nn.Linear{Name: "fc", In: size * 64, Out: size},
-			&nn.Conv2D{Name: "conv", In: size, Out: size, Height: 8, Width: 8, Kernel: 1},
-		} {
-			params := l.Params()
-			weights := make([]float32, params[0].Len())
-			weights[0] = weight
-			params[0].Value, params[1].Value = newGPUFloats(t, e, weights), newGPUFloats(t, e, make([]float32, size))
-			y, err := (&gpu.Classifier{Net: []nn.Layer{l}, Precision: precision}).Logits(t.Context(), b, nil)
+	for i, l := range []nn.Layer{
+		&nn.Linear{Name: "fc", In: size * 64, Out: size},
+		&nn.Conv2D{Name: "conv", In: size, Out: size, Height: 8, Width: 8, Kernel: 1},
+	} {
+		params, model := l.Params(), &gpu.Classifier{Net: []nn.Layer{l}}
+		weights := make([]float32, params[0].Len())
+		weights[0] = weight
+		params[0].Value, params[1].Value = newGPUFloats(t, e, weights), newGPUFloats(t, e, make([]float32, size))
+		for precision, want := range map[string][2]bool{"float32": {true, true}, "": {true, false}, "tf32": {true, false}, "bfloat16": {false, false}} {
+			model.Precision = precision
+			y, err := model.Logits(t.Context(), b, nil)
 			must(t, err)
 			if isExact := y[0] == weight; isExact != want[i] || !isExact && y[0] != 1 {
 				t.Errorf("%T in the precision %q: got %v, want all bits: %v", l, precision, y[0], want[i])
@@ -301,6 +303,27 @@ func TestUnavailablePrecisionsAreErrors(t *testing.T) {
 			p.checkLogitsMatch(t, "in float32", e, b)
 		})
 	}
+}
+
+// If cuDNN accepts a convolution but refuses to compute it, the step still succeeds. The plain convolution that replaces
+// it adds up the weights' gradient over two groups of images.
+func TestLateRefusalSelectsPlainConvolution(t *testing.T) {
+	requireSimulator(t)
+	e := openGPU(t)
+	_, err := e.CuDNN()
+	must(t, err)
+	t.Setenv("SIM_CUDNN_REFUSE", "gpu")
+	p := newModelPair(t, e, func() []nn.Layer {
+		return []nn.Layer{
+			&nn.Conv2D{Name: "conv", In: 1, Out: 2, Height: 64, Width: 64, Kernel: 19, Padding: 9}, // 6 million patch values
+			&nn.GlobalAvgPool{Height: 64, Width: 64},
+		}
+	}, nil)
+	b := randomBatch[int64](t, 1, 3, 64*64, 2, 0)
+	_, err = p.device.Step(t.Context(), copyToGPU(t, e, b), 1, func(int) {})
+	_, hostErr := p.host.Step(t.Context(), b, 1, func(int) {})
+	must(t, err, hostErr)
+	checkClose(t, "gradient", readFloats(t, p.device.Params()[0].Grad), p.host.Params()[0].Grad.Host, 1e-4)
 }
 
 // A missing library, a refused GPU and a refused shape each cause one warning, unless the user has disabled cuDNN.

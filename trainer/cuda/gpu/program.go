@@ -26,6 +26,7 @@ type program struct {
 type convolutionKey struct {
 	shape     cudnn.Shape
 	direction cudnn.Direction
+	precision precision.Precision
 }
 
 // compile returns the program for net. The caller should free it; otherwise Close does.
@@ -33,10 +34,11 @@ func (e *Engine) compile(t *cuda.Thread, net []nn.Layer, params []*trainer.Param
 	p := &program{e: e, convolutions: map[convolutionKey]*cudnn.Convolution{}, graphs: map[int]*cuda.Graph{}, hasRun: map[int]bool{}}
 	e.programs[p] = true
 	c.Convolve = func(s cudnn.Shape, d cudnn.Direction) (conv *cudnn.Convolution, err error) {
-		conv, ok := p.convolutions[convolutionKey{s, d}]
+		key := convolutionKey{s, d, prec}
+		conv, ok := p.convolutions[key]
 		if !ok {
-			conv, err = e.prepareConvolution(t, s, d, prec)
-			p.convolutions[convolutionKey{s, d}] = conv
+			conv, err = e.prepareConvolution(t, key)
+			p.convolutions[key] = conv
 		}
 		return conv, err
 	}
@@ -44,6 +46,40 @@ func (e *Engine) compile(t *cuda.Thread, net []nn.Layer, params []*trainer.Param
 		return nil, errors.Join(err, p.free(t))
 	}
 	return p, nil
+}
+
+// tryConvolutions queues each of cuDNN's convolutions once, on whatever the arena contains, because cuDNN may refuse one
+// only when it computes. In a real pass, it would be too late to choose another implementation. If the result is false,
+// the program must be compiled again.
+func (p *program) tryConvolutions(t *cuda.Thread, arena uintptr) (ok bool, err error) {
+	uses := map[any]plan.Op{}
+	for _, s := range p.Segments {
+		for _, op := range s.Ops {
+			uses[op.Action] = op
+		}
+	}
+	ok = true
+	for key, conv := range p.convolutions {
+		if conv == nil {
+			continue
+		}
+		if err := p.queue(t, arena, uses[conv]); errors.Is(err, cudnn.ErrUnsupported) {
+			p.e.libraries.refused[key], ok = err, false
+		} else if err != nil {
+			return false, err
+		}
+	}
+	return ok, nil
+}
+
+// isCaptured reports whether queueSegment would only replay graphs.
+func (p *program) isCaptured() bool {
+	for i, s := range p.Segments {
+		if len(s.Ops) > 0 && p.graphs[i] == nil {
+			return false
+		}
+	}
+	return true
 }
 
 // queueSegment queues the operations of segment i. The first run launches them one by one, which lets the libraries

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/testsupport/long"
 	"github.com/shardfeed/shardfeed/trainer"
 	"github.com/shardfeed/shardfeed/trainer/nn"
@@ -160,4 +161,19 @@ func TestLargeReductionsMatchTheCPU(t *testing.T) {
 			checkClose(t, name+" gradient", readFloats(t, q.Grad), host.Grad.Host, 1e-4)
 		}
 	}
+}
+
+// An outlier in the pixel from which BatchNorm measures the other values does not spoil the variance.
+func TestVarianceWithOutlier(t *testing.T) {
+	e := openGPU(t)
+	p := newModelPair(t, e, func() []nn.Layer {
+		return []nn.Layer{&nn.BatchNorm{Name: "bn", Channels: 4}, &nn.GlobalAvgPool{Height: 16, Width: 16}}
+	}, nil)
+	pixels := randomFloats(rand.New(rand.NewPCG(1, 1)), 8*1024)
+	pixels[len(pixels)-1] = 1000
+	b := newBatch(t, batch.Step{Samples: make([]int, 8)}, batch.Values("image", pixels, 4, 16, 16), batch.Values("label", make([]int64, 8)))
+	_, err := p.device.Step(t.Context(), copyToGPU(t, e, b), 1, func(int) {})
+	_, hostErr := p.host.Step(t.Context(), b, 1, func(int) {})
+	must(t, err, hostErr)
+	checkClose(t, "running variance", readFloats(t, p.device.Params()[3].Value), p.host.Params()[3].Value.Host, 2e-6)
 }

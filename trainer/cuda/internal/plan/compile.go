@@ -102,6 +102,7 @@ func checkShapes(net []nn.Layer, c Config) (channels, area int, err error) {
 // compileLayers appends the forward pass of net. nested indicates that the layers are inside a container. They are
 // numbered as in package nn, so that Dropout generates the same masks as on the CPU.
 func (c *compiler) compileLayers(net []nn.Layer, f fusion, nested bool) fusion {
+	c.plan.layers = append(c.plan.layers, net...)
 	for number, l := range net {
 		if nested {
 			c.numNested++

@@ -34,7 +34,7 @@ func appendLayers(key []byte, net []nn.Layer) (_ []byte, err error) {
 		if key, err = appendFields(key, l); err != nil {
 			return nil, err
 		}
-		key = appendNumbers(key, int(v.Pointer())) // the plan refers to the layer, so its address is not reused
+		key = appendNumbers(key, int(v.Pointer())) // distinguishes a layer that is used twice, and types with equal fields
 	}
 	return key, nil
 }

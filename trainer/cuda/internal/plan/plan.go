@@ -41,6 +41,8 @@ type Plan struct {
 
 	// Without CrossEntropy, these tensors exchange dense float32 rows with the host.
 	Output, OutputGradient *Tensor
+
+	layers []nn.Layer // keeps the addresses in the plan's key from being reused
 }
 
 // The rows of Plan.Results. Each has one value for each row of the batch.

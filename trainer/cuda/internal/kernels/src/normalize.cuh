@@ -48,15 +48,16 @@ DEVICE void store_partial(double *partial, int groups, int channel, double first
 	partial[((int64)2 * blockIdx.y + 1) * groups * N + channel] = second;
 }
 
-// moments computes the partial sums of x and x². To avoid cancellation in float32, a block sums the differences from
+// moments computes the partial sums of x and x². To avoid cancellation in float32, a thread sums the differences from
 // its first pixel, and corrects the result in float64.
 KERNEL(moments, double *partial, const Word *__restrict__ x, int pixels, int groups)
 USES(WRITES(partial, (int64)grid.y * 2 * groups * N) READS(x, (int64)pixels * groups))
 {
-	const unsigned origin_pixel = pixels - 1 - blockIdx.y * blockDim.y;
-	Values sum = {}, squares = {};
-	if (GROUP < groups) {
+	double totals[N] = {}, square_totals[N] = {};
+	if (GROUP < groups && FIRST_PIXEL < pixels) {
+		const unsigned origin_pixel = pixels - 1 - FIRST_PIXEL;
 		const Values origin = unpack(x[origin_pixel * groups + GROUP]);
+		Values sum = {}, squares = {};
 		for (unsigned p = FIRST_PIXEL; p < pixels; p += 4 * PIXEL_STEP) {
 			Word words[4];
 			UNROLL(u, 4) words[u] = x[(p + u * PIXEL_STEP < pixels ? pixels - 1 - p - u * PIXEL_STEP : origin_pixel) * groups + GROUP];
@@ -66,14 +67,15 @@ USES(WRITES(partial, (int64)grid.y * 2 * groups * N) READS(x, (int64)pixels * gr
 				squares.v[k] = fmaf(difference, difference, squares.v[k]);
 			}
 		}
+		const double count = origin_pixel / PIXEL_STEP + 1;
+		UNROLL(k, N) {
+			totals[k] = sum.v[k] + count * origin.v[k];
+			square_totals[k] = squares.v[k] + origin.v[k] * (sum.v[k] + totals[k]);
+		}
 	}
-	const double a = sum_tile(sum), b = sum_tile(squares);
+	const double a = sum_tile(totals), b = sum_tile(square_totals);
 	const int channel = tile_channel(groups);
-	if (channel < 0) return;
-	const int in_last_round = (int)(pixels % PIXEL_STEP) - (int)(blockIdx.y * blockDim.y);
-	const double count = pixels / PIXEL_STEP * blockDim.y + min(max(in_last_round, 0), (int)blockDim.y);
-	const double origin = to_float(((const Element *)x)[origin_pixel * groups * N + channel]);
-	store_partial(partial, groups, channel, a + count * origin, b + origin * (2 * a + count * origin));
+	if (channel >= 0) store_partial(partial, groups, channel, a, b);
 }
 
 // activate computes y = normalize(x) + other, followed by ReLU if relu is set. Without a normalization table, it adds
@@ -138,7 +140,7 @@ USES(WRITES(g, (int64)pixels * groups) WRITES(partial, (int64)grid.y * 2 * group
 		}
 	}
 	if (!partial) return;
-	const float a = sum_tile(sum), b = sum_tile(products);
+	const float a = sum_tile(sum.v), b = sum_tile(products.v);
 	const int channel = tile_channel(groups);
 	if (channel >= 0) store_partial(partial, groups, channel, a, b);
 }

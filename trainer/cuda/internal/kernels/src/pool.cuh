@@ -86,7 +86,7 @@ USES(WRITES(y, (int64)rows * groups * N) READS(x, (int64)rows * area * groups))
 			const Values v = unpack(x[(row * area + p) * groups + GROUP]);
 			UNROLL(k, N) sum.v[k] += v.v[k];
 		}
-		const float total = sum_tile(sum);
+		const float total = sum_tile(sum.v);
 		if (channel >= 0) y[row * groups * N + channel] = to_element(total / area);
 	}
 }

@@ -86,12 +86,12 @@ DEVICE int tile_channel(int groups) {
 }
 
 // sum_tile adds up each channel of x over the threads of a tiled block.
-DEVICE float sum_tile(Values x) {
-	__shared__ float shared[THREADS * N];
+template <class T> DEVICE T sum_tile(const T (&x)[N]) {
+	__shared__ T shared[THREADS * N];
 	const unsigned thread = threadIdx.y * blockDim.x + threadIdx.x, channels = blockDim.x * N;
-	UNROLL(k, N) shared[thread * N + k] = x.v[k];
+	UNROLL(k, N) shared[thread * N + k] = x[k];
 	__syncthreads();
-	float sum = 0;
+	T sum = 0;
 	if (thread < channels)
 		for (unsigned y = 0; y < blockDim.y; y++) sum += shared[y * channels + thread];
 	__syncthreads(); // the next sum overwrites the terms
