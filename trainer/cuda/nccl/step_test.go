@@ -19,6 +19,7 @@ import (
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/cudasim"
+	"github.com/shardfeed/shardfeed/internal/testsupport/long"
 	"github.com/shardfeed/shardfeed/trainer"
 	"github.com/shardfeed/shardfeed/trainer/cuda/gpu"
 	"github.com/shardfeed/shardfeed/trainer/cuda/nccl"
@@ -96,8 +97,9 @@ func traceDeepStep(ctx context.Context, g *nccl.Group, e *gpu.Engine) error {
 // simulator reports any access that no event orders.
 func TestDeepStepWaitsTwice(t *testing.T) {
 	requireSimulatedGPUs(t)
-	for _, size := range []int{2, 8} {
-		for _, policy := range []string{"eager", "random", "lazy"} {
+	all := []string{"eager", "random", "lazy"}
+	for size, policies := range map[int][]string{2: all, 8: long.PickNightly(t, all, all[:1])} {
+		for _, policy := range policies {
 			for rank, got := range runRanks(t, size, "deep", []string{"SIM_POLICY=" + policy}) {
 				if want := "2 waits, 2 rounds, 70 sums, 1 broadcast"; got != want { // two for each of 33 layers, and 4 buckets
 					t.Errorf("%d ranks with the policy %s: rank %d printed %q, want %q", size, policy, rank, got, want)

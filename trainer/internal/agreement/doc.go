@@ -13,6 +13,8 @@
 // If all lengths are equal, the library transfers the data. Otherwise the hub replies with msgUnequal, and the ranks
 // post the call again with their data.
 //
+// A training step on GPUs is a single call, which stands for a whole list of operations; see package schedule.
+//
 // For example, suppose that ranks 0 and 1 of 3 post an all-reduce as call 7. Rank 2 can fail to match that call in
 // four ways, each of which results in an error that identifies rank 2:
 //
