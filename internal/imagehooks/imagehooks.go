@@ -25,6 +25,14 @@ var (
 	// accepts a separate Decoder.Frame for each row.
 	FramedBatches func(decoder any, limit int) func(context.Context, *batch.Batch, []image.Point) (*batch.Batch, error)
 
+	// LookupTable returns, for each channel, the 256 floats that decoder, an images.Decoder, makes of 8-bit values. It
+	// returns nil if no table can reproduce the decoder's output.
+	LookupTable func(decoder any) []byte
+
+	// ByteBatches is like FramedBatches for a decoder that has a LookupTable, but the returned function leaves the
+	// pixels as Uint8, unless the batch contains a 16-bit image.
+	ByteBatches func(decoder any, limit int) func(context.Context, *batch.Batch, []image.Point) (*batch.Batch, error)
+
 	// JPEGLibrary, PNGLibrary and WebPLibrary return the file names of libjpeg-turbo, libdeflate and libwebp. If a
 	// library cannot be loaded, the error says what to install.
 	JPEGLibrary, PNGLibrary, WebPLibrary func() (string, error)

@@ -51,6 +51,11 @@ func (d Decoder) Batches(limit int) func(context.Context, *batch.Batch) (*batch.
 // framedBatches is like [Decoder.Batches], but the returned function also accepts a separate
 // [Decoder.Frame] for each row. If that slice is nil, d.Frame applies to all rows.
 func (d Decoder) framedBatches(limit int) func(context.Context, *batch.Batch, []image.Point) (*batch.Batch, error) {
+	return decodeBatches(limit, func(*batch.Batch) Decoder { return d })
+}
+
+// decodeBatches implements framedBatches. The returned function calls decoderFor to get the Decoder for each batch.
+func decodeBatches(limit int, decoderFor func(*batch.Batch) Decoder) func(context.Context, *batch.Batch, []image.Point) (*batch.Batch, error) {
 	// Only the batch that holds startLock may acquire decoders, so earlier batches finish first.
 	startLock, decoders := make(semaphore, 1), make(semaphore, max(1, limit))
 	var store partial.Store[rowKey, []byte]
@@ -59,6 +64,7 @@ func (d Decoder) framedBatches(limit int) func(context.Context, *batch.Batch, []
 			return nil, fmt.Errorf("images: got %d frame sizes for %d rows, expected one per row",
 				len(frames), len(in.Samples))
 		}
+		d := decoderFor(in)
 		out, err := d.newBatch(in)
 		if err != nil {
 			return nil, err

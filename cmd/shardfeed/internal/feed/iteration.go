@@ -270,7 +270,8 @@ func (s *server) resolveStep(ctx context.Context, step batch.Step, alloc batch.A
 //
 // Offsets are in bytes from the start of the buffer. Each variable-length column then adds two integers: the position
 // of its row offsets and its element count or, if the column is padded, 0 and the row length. For a column listed in
-// Packing.Keep, the output of appendItemType follows these two.
+// Packing.Keep, the output of appendItemType follows these two. Finally, each column with a Lookup adds 1 if this
+// batch contains it as uint8, and otherwise 0.
 func (s *server) lendBatch(message []byte, iterationID int64, b *batch.Batch) []byte {
 	buffer := int64(s.arena.Number(b.Slab))
 	b.Retain()
@@ -295,6 +296,16 @@ func (s *server) lendBatch(message []byte, iterationID int64, b *batch.Batch) []
 		} else if s.table.Columns[i].Pad {
 			message = appendInt64s(message, 0, int64(f.Shape[0]))
 		}
+	}
+	for i, f := range b.Layout.Fields() {
+		if s.table.Columns[i].Lookup == nil {
+			continue
+		}
+		var isBytes int64
+		if f.Type == batch.Uint8 {
+			isBytes = 1
+		}
+		message = appendInt64s(message, isBytes)
 	}
 	return message
 }

@@ -170,7 +170,22 @@ func (s *server) open(ctx context.Context, c callConn) error {
 	if err := s.setColumns(); err != nil {
 		return err
 	}
+	if r.ImageBytes {
+		if err := s.preferImageBytes(); err != nil {
+			return err
+		}
+	}
 	return s.loadDeclaredTypes(ctx)
+}
+
+// preferImageBytes makes the pipeline leave images as bytes where Python can look up their floats, and sets the
+// Lookup of those columns.
+func (s *server) preferImageBytes() error {
+	lookups, err := s.pipeline.PreferImageBytes()
+	for i, c := range s.table.Columns {
+		s.table.Columns[i].Lookup = lookups[c.Name]
+	}
+	return err
 }
 
 // fixedDrawQueries is implemented by the plan of a newly opened pipeline, which documents the methods.

@@ -78,6 +78,8 @@ type Request struct {
 	Keep rows.Keep
 	// OwnSampler is set if a Python sampler chooses the samples to read.
 	OwnSampler bool
+	// ImageBytes is set if Python can convert images to floats itself, on a GPU: see Column.Lookup.
+	ImageBytes bool
 
 	// RanksOnCores is the number of ranks that share this process's cores, which determines the default for Workers.
 	// It is 1 if the rank is pinned to dedicated cores. 0 means LocalRanks.
@@ -177,6 +179,8 @@ type Column struct {
 	batch.Field
 	Kind string `json:"kind"` // as in pipeline.Pipeline.Columns
 	Pad  bool   `json:"pad"`  // rows are padded to the length of the longest in the batch
+	// Lookup is set for a column of floating-point images that a batch may contain as uint8: see server.lendBatch.
+	Lookup *engine.ImageLookup `json:"lookup,omitempty"`
 }
 
 // Call is a request from Python to an open pipeline. The field that is set selects the operation. Results are JSON,
