@@ -1,5 +1,5 @@
 // A stand-in for NVIDIA's CUDA runtime with two GPUs, for LD_PRELOAD. PyTorch's own streams, events and
-// allocators run on it. It copies memory, and runs no kernels. GPU memory is ordinary memory.
+// allocators run on it. It copies memory, and runs none of PyTorch's kernels. GPU memory is ordinary memory.
 //
 // Work is done as late as CUDA allows: when the host waits for it, or for work that depends on it. So a
 // missing wait gives wrong data every time. standin.py has the settings and counts that tests use.
@@ -14,6 +14,7 @@
 #include <cstdint>
 #include <cstring>
 #include <deque>
+#include <functional>
 #include <map>
 #include <mutex>
 
@@ -32,14 +33,16 @@ struct Stream;
 struct Event {
 	Stream *stream = nullptr;
 	uint64_t operations = 0;
+	bool isBlocking = false;  // whether a thread that waits for it sleeps instead of spinning
 };
 
-// An Operation waits for an event, and then copies.
+// An Operation waits for an event, and then copies or runs a kernel.
 struct Operation {
 	Event after;
 	void *to = nullptr;
 	const void *from = nullptr;
 	size_t size = 0;
+	std::function<void()> kernel = nullptr;
 };
 
 struct Stream {
@@ -75,8 +78,10 @@ struct State {
 	int64_t ignoreKernels;     // launches succeed and do nothing, instead of failing
 	int64_t uploads;           // copies to a GPU from the host
 	int64_t pageableUploads;   // those of them that block the host
+	int64_t uploadedBytes;
 	int64_t streamWaits;
 	int64_t hostWaits;
+	int64_t spinningEventWaits;  // those of them that wait for an event without the blocking flag
 	int64_t deviceCounts;  // calls of cudaGetDeviceCount, with which every use of CUDA begins
 	int64_t hasContext[deviceCount];
 } standinState;
@@ -91,6 +96,7 @@ void runUntil(const Event event) {
 		const Operation operation = event.stream->queue.front();
 		runUntil(operation.after);
 		if (operation.size > 0) std::memmove(operation.to, operation.from, operation.size);
+		if (operation.kernel) operation.kernel();
 		event.stream->queue.pop_front();
 		event.stream->done++;
 	}
@@ -247,6 +253,7 @@ Error cudaMemcpyAsync(void *to, const void *from, size_t size, int, Stream *hand
 	const Memory source = allocationOf(from).kind, target = allocationOf(to).kind;
 	standinState.uploads += target == onDevice && source != onDevice;
 	standinState.pageableUploads += target == onDevice && source == pageable;
+	if (target == onDevice && source != onDevice) standinState.uploadedBytes += size;
 	enqueue(stream, {{}, to, from, size});
 	if (source == pageable || target == pageable) runUntil(stream->end());  // the caller may free that memory next
 	return success;
@@ -293,8 +300,9 @@ Error cudaThreadExchangeStreamCaptureMode() { return success; }
 
 // Events
 
-Error cudaEventCreateWithFlags(Event **event) {
-	*event = new Event;
+Error cudaEventCreateWithFlags(Event **event, unsigned flags) {
+	constexpr unsigned blockingSync = 1;
+	*event = new Event{.isBlocking = (flags & blockingSync) != 0};
 	return success;
 }
 
@@ -305,7 +313,8 @@ Error cudaEventDestroy(Event *event) {
 
 Error cudaEventRecord(Event *event, Stream *handle) {
 	Lock lock(runtime.mutex);
-	*event = resolve(handle)->end();
+	const Event end = resolve(handle)->end();
+	*event = {end.stream, end.operations, event->isBlocking};
 	return success;
 }
 
@@ -319,6 +328,7 @@ Error cudaEventQuery(Event *event) {
 Error cudaEventSynchronize(Event *event) {
 	Lock lock(runtime.mutex);
 	standinState.hostWaits++;
+	standinState.spinningEventWaits += !event->isBlocking;
 	runUntil(*event);
 	return success;
 }
@@ -335,6 +345,26 @@ Error cudaGetLastError() {
 	const Error error = lastError;
 	lastError = success;
 	return error;
+}
+
+// Tests register these two in place of PyTorch's kernels. They run as late as copies do.
+
+// standinAddOffsets adds an offset to each byte. It moves on to the next offset, cyclically, after `run` bytes.
+void standinAddOffsets(Stream *handle, int32_t *to, const uint8_t *bytes, size_t count, const int32_t *offsets, size_t offsetCount, size_t run) {
+	Lock lock(runtime.mutex);
+	const auto kernel = [=] {
+		for (size_t i = 0; i < count; i++) to[i] = bytes[i] + offsets[i / run % offsetCount];
+	};
+	enqueue(resolve(handle), {.after = {}, .kernel = kernel});
+}
+
+// standinIndexSelect copies the table's entries of `size` bytes. An index out of range, as from stale memory, wraps around.
+void standinIndexSelect(Stream *handle, char *to, const uint32_t *indices, size_t count, const char *table, size_t entries, size_t size) {
+	Lock lock(runtime.mutex);
+	const auto kernel = [=] {
+		for (size_t i = 0; i < count; i++) std::memcpy(to + i * size, table + indices[i] % entries * size, size);
+	};
+	enqueue(resolve(handle), {.after = {}, .kernel = kernel});
 }
 
 }  // extern "C"

@@ -24,8 +24,10 @@ class State(ctypes.Structure):
         ("ignore_kernels", ctypes.c_int64),
         ("uploads", ctypes.c_int64),
         ("pageable_uploads", ctypes.c_int64),
+        ("uploaded_bytes", ctypes.c_int64),
         ("stream_waits", ctypes.c_int64),
         ("host_waits", ctypes.c_int64),
+        ("spinning_event_waits", ctypes.c_int64),
         ("device_counts", ctypes.c_int64),
         ("has_context", ctypes.c_int64 * 2),
     ]
