@@ -15,7 +15,8 @@ training loop uses the current one (ahead.py). The thread finds the tensors in n
 them into pinned memory (memory.py), and uploads them on a dedicated CUDA stream (gpu.py). The training loop's CUDA
 stream waits for that upload. Whatever remains is then moved as for any other device (moving.py), including tensors in
 attributes (attributes.py). A DataLoader copies in the same way, but its fetchers decide when (transfer.py). After
-Ctrl-C, the copy is repeated (interruption.py).
+Ctrl-C, the copy is repeated (interruption.py). Floating-point images that Go decodes for a GPU are uploaded as
+bytes, and converted there (image_bytes.py).
 
 Tensors of similar size share one allocation, so that a single transfer moves all of them. Tensors of very different
 sizes do not, because a tensor keeps its whole allocation alive. In a batch with 38 MB of images, 2 KB of labels and 2

@@ -7,6 +7,7 @@ from functools import cache, partial
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from .attributes import find_tensors
+from .image_bytes import with_float_images
 from .memory import Gathered, is_plain, size_class
 from .moving import BatchMove, MoveHistory, moves_itself
 from .pinning import copying_thread, pin_leaf
@@ -19,6 +20,15 @@ if TYPE_CHECKING:
 # The number of batches by which the training loop may run ahead of the GPU. PyTorch keeps a batch's memory reserved
 # until the GPU has caught up, so a loop that never reads a result would otherwise fill the GPU.
 _MAX_QUEUED_STEPS = 3
+
+
+def is_gpu(device: Any) -> bool:
+    """Report whether a loader's device argument, which may be None, names a GPU. This does not initialize CUDA."""
+    if device is None:
+        return False
+    import torch
+
+    return torch.device(device).type == "cuda"
 
 
 class _Upload(NamedTuple):
@@ -78,9 +88,11 @@ class GpuCopier:
         stream.wait_event(upload.done)
         for region in upload.regions:
             region.record_stream(stream)  # or a later batch could overwrite it before the loop's work on it is done
+        # On the loop's stream, the floats need no record_stream, and the batch that is copied ahead stays small.
+        batch = with_float_images(upload.batch)
         # Other objects hide their memory from record_stream, so they move on the loop's stream.
         move = BatchMove(self._gpu, self._history, partial(_call_to, gpu=self._gpu))
-        batch = move.run(upload.batch)
+        batch = move.run(batch)
         if upload.may_use_pinned_input or any(map(_is_pinned, move.attribute_tensors)):
             stream.synchronize()  # the GPU reads pinned memory later, by which time the program may have refilled it
         return batch

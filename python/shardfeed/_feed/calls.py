@@ -57,6 +57,7 @@ class ColumnInfo(TypedDict, total=False):
     shape: list[int]  # the shape of one row; it begins with -1 if rows differ in length
     kind: str  # such as "number", "string" or "image"
     pad: bool
+    lookup: dict[str, Any]  # only for images that may arrive as bytes: see _batches/image_bytes.py
 
 
 class TableInfo(TypedDict, total=False):

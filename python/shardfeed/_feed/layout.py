@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from itertools import islice
+from itertools import compress, islice
 from json import loads
 from mmap import PAGESIZE
 from operator import sub
@@ -13,6 +13,7 @@ from numpy import dtype, ndarray
 
 from .._batches.batch import Batch
 from .._batches.dropped import decode as decode_dropped
+from .._batches.image_bytes import ImageBytes, Lookup
 from .._batches.origins import Origins
 from .._batches.memory import LARGE, is_cheap_to_copy
 from .._options import images as image_options
@@ -34,6 +35,7 @@ class Layout:
         self.origins = origins
         self.images = {c["name"]: image_options.column_fields(options or {}, c["name"]) for c in columns if c["kind"] == "image"}
         self.bfloat16 = [c["name"] for c in columns if c["type"] == "bfloat16" and c["kind"] != "kept"]
+        self.lookups = {c["name"]: Lookup.of_column(c) for c in columns if "lookup" in c}
         self.convert = convert
         self.tensors = tensors
         self.columns: List[Any] = []
@@ -72,8 +74,11 @@ class Layout:
         batch = Batch()
         if self.dropped and not rows:  # a step without any good row has no columns
             return self._labeled(batch, buffer, message)
+        as_bytes = list(compress(self.lookups, message[-len(self.lookups) :])) if self.lookups else ()
         for at, (name, *others), kind, shape, how in self.columns:
             begin = message[at]
+            if name in as_bytes:
+                kind = dtype("uint8")
             if converters:
                 convert = converters[at - 5]
             if others:
@@ -121,7 +126,10 @@ class Layout:
             else:
                 batch[name] = _texts(buffer, begin, starts.tolist(), how, self.convert)
         for name in self.bfloat16:
-            batch[name] = image_options.bfloat16(batch[name], self.tensors)
+            if name not in as_bytes:
+                batch[name] = image_options.bfloat16(batch[name], self.tensors)
+        for name in as_bytes:
+            batch[name] = ImageBytes(batch[name], self.lookups[name])
         return self._labeled(batch, buffer, message)
 
     def _labeled(self, batch: Batch, buffer: Any, message: Sequence[int]) -> Batch:

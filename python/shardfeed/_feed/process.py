@@ -112,7 +112,8 @@ class Feed:
         self.table["columns"] = self.table["columns"] or []
         ragged = sum((c.get("shape") or [0])[0] < 0 for c in self.table["columns"])
         kept = sum(c["kind"] == "kept" for c in self.table["columns"])
-        layout = struct.Struct("=%dq" % (5 + len(self.table["columns"]) + 2 * ragged + (1 + ITEM_AXES) * kept))
+        lookups = sum("lookup" in c for c in self.table["columns"])
+        layout = struct.Struct("=%dq" % (5 + len(self.table["columns"]) + 2 * ragged + (1 + ITEM_AXES) * kept + lookups))
         self.unpack = layout.unpack
 
     def connect(self) -> Calls:

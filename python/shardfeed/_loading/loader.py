@@ -11,6 +11,7 @@ from .. import _frameworks
 from .._batches.ahead import Lookahead
 from .._batches.device import each, mover, on_gpu
 from .._batches.dropped import DroppedRow
+from .._batches.gpu import is_gpu
 from .._batches.interruption import Interruption, first_batches
 from .._batches.moving import MoveHistory
 from .._batches.origins import OFF, Origin
@@ -285,6 +286,8 @@ class Loader:
         if drop_bad:
             arguments.check_drop_bad(source, native)
             request["DropBad"] = True
+        if is_gpu(device) and not source.has_code:
+            request["ImageBytes"] = True
         timeout = seconds(timeout) or (source.files.timeout if source.files else 0)
         context = arguments.start_method(multiprocessing_context)
         self._reader = Reader(source, request, ranks, self._tensors, timeout)

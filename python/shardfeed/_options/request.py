@@ -65,6 +65,7 @@ class Request(TypedDict, total=False):
     Keep: str
     Origins: bool
     DropBad: bool
+    ImageBytes: bool
 
     # How the reader process runs.
     LocalRanks: int
