@@ -108,8 +108,11 @@ class GpuCopier:
 
     def _limit_queued_steps(self, stream: torch.cuda.Stream) -> None:
         """Mark the end of the work that the loop has queued so far, and wait if the GPU is too far behind."""
+        import torch
+
         steps = self._history.step_events
-        steps.append(stream.record_event())
+        # Waiting for a blocking event puts the thread to sleep. With the default kind, it would keep a core busy.
+        steps.append(stream.record_event(torch.cuda.Event(blocking=True)))  # type: ignore[no-untyped-call]
         while len(steps) > _MAX_QUEUED_STEPS:
             oldest = steps.popleft()
             if not oldest.query():

@@ -123,6 +123,12 @@ def test_each_batch_needs_one_upload_and_one_stream_wait(tmp_path):
     assert len({column.untyped_storage().data_ptr() for column in pinned.values()}) == 3  # one per dtype
 
 
+def test_loop_sleeps_while_it_waits_for_the_gpu(files):
+    before = RUNTIME.host_waits, RUNTIME.spinning_event_waits
+    assert len(list(Loader(files, 4, device="cuda"))) == 16
+    assert RUNTIME.host_waits > before[0] and RUNTIME.spinning_event_waits == before[1]
+
+
 @MOVES
 def test_large_labels_do_not_share_storage_with_images(move):
     batch = load_single_batch(lambda: Batch(image=make_tensor(200_000), scores=make_tensor(50_000)), **move)
