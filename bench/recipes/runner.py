@@ -84,7 +84,7 @@ class Runner:
             self.pipe.send(True)
             timeout = PATIENCE + 2 * self.job.seconds
             answer: Turn | str = self.pipe.recv() if self.pipe.poll(timeout) else f"no answer within {timeout:.0f} s"
-        except EOFError, ConnectionError:
+        except (EOFError, ConnectionError):  # fmt: skip  # Python 3.12 needs the parentheses
             answer = "its process has died"
         finally:
             with suppress(psutil.NoSuchProcess):
