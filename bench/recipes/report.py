@@ -88,6 +88,8 @@ def markdown(results: list[dict[str, Any]]) -> str:
                             serial,
                         ]
                     )
+                elif unit.endswith("/s"):
+                    speeds.append([work, system, format_spread(entry["values"], unit), ratio, "", ""])
                 else:
                     others.append([work, system, format_spread(entry["values"], unit), ratio])
                 work = ""
