@@ -19,6 +19,7 @@ from . import (
     contest,
     clicks,
     drop_in,
+    gpu,
     images,
     operations,
     pace,
@@ -46,13 +47,14 @@ from .recipe import Job
 MODULES = (
     *(shapes, starts, unchanged, images, remote, tokens, streams, remote_streams, packed_images),
     *(tables, clicks, parquet, user_code, annotated, restarts, drop_in, stored, preparing, waits, pace),
-    operations,
+    *(operations, gpu),
 )
 RECIPES = {recipe.name: recipe for module in MODULES for recipe in module.RECIPES}
 GROUPS = {
     **shapes.GROUPS,
     "waits": [recipe.name for recipe in waits.RECIPES + pace.RECIPES],
     "operations": [recipe.name for recipe in operations.RECIPES],
+    "gpu": [recipe.name for recipe in gpu.RECIPES],
     "pace": [recipe.name for recipe in pace.RECIPES],
 }
 INCOMPLETE = 3  # the exit status if shardfeed itself produced no result for a recipe

@@ -128,7 +128,7 @@ def compare_systems(turns: dict[str, list[Turn]]) -> list[dict[str, Any]]:
 def measure(recipe: Recipe, job: Job, rounds: int, earlier: dict[str, Any]) -> dict[str, Any]:
     """Run a recipe and return its result. earlier is the result of the previous run, or an empty dict."""
     runners, searches = {}, {}
-    missing = find_missing_modules(recipe.needs)
+    missing = find_missing_modules(recipe.needs) or recipe.find_missing_hardware()
     if missing:
         return {"name": recipe.name, "title": recipe.title, "rows": [], "searches": {}, "missing": missing}
     with ExitStack() as stack:

@@ -66,6 +66,8 @@ class Recipe:
     # Required modules, such as "cv2" or "transformers>=5"; the recipe is skipped if one is missing.
     needs: tuple[str, ...] = ()
     trials: int = 3  # turns per candidate setting, because a single short turn may coincide with a slowdown
+    # Returns a reason for each required device that is missing; the recipe is skipped if there is one.
+    find_missing_hardware: Callable[[], dict[str, str]] = dict
 
 
 def shardfeed_system(run: Callable[..., Iterator[Turn]]) -> System:

@@ -29,6 +29,7 @@ type recipeOptions struct {
 	rounds  int
 	results string
 	tiny    bool
+	python  string // the interpreter set with --python, or "" for the one from bench/peers/setup
 }
 
 func (r *recipeOptions) addFlags(f *pflag.FlagSet) {
@@ -66,6 +67,9 @@ func (o *options) runRecipes(ctx context.Context, f *pflag.FlagSet) (err error) 
 	if !f.Changed("time") {
 		o.Time = time.Second
 	}
+	if f.Changed("python") {
+		o.recipes.python = o.Soak.Python
+	}
 	if o.Dir == "" {
 		if o.Dir, err = workload.Dir(); err != nil {
 			return err
@@ -84,11 +88,11 @@ func (o *options) runRecipes(ctx context.Context, f *pflag.FlagSet) (err error) 
 	args = append(args, "--root="+root, "--results="+results, fmt.Sprint("--rounds=", r.rounds), fmt.Sprint("--seconds=", o.Time.Seconds()))
 	switch {
 	case o.list:
-		return callRecipes(ctx, "list", args)
+		return r.call(ctx, "list", args)
 	case o.clean:
-		return callRecipes(ctx, "clean", args)
+		return r.call(ctx, "clean", args)
 	case o.fileToPlot == "":
-		err = callRecipes(ctx, "run", args)
+		err = r.call(ctx, "run", args)
 		exit, ok := errors.AsType[*exec.ExitError](err)
 		if ok && exit.ExitCode() == recipesIncomplete {
 			err = errors.New("at least one benchmark produced no result for shardfeed; see the output above for details")
@@ -112,7 +116,7 @@ func (o *options) showRecipeResults(ctx context.Context, resultsFile string, arg
 	if o.json {
 		_, err = os.Stdout.Write(text)
 	} else {
-		err = callRecipes(ctx, "print", args)
+		err = o.recipes.call(ctx, "print", args)
 	}
 	if err != nil || o.plotDir == "" {
 		return err
@@ -123,26 +127,48 @@ func (o *options) showRecipeResults(ctx context.Context, resultsFile string, arg
 	return nil
 }
 
-// callRecipes runs "python -m recipes" with the given action and arguments, in the virtual environment created by
-// bench/peers/setup. It configures the Python Loader to use the current executable.
-func callRecipes(ctx context.Context, action string, args []string) error {
-	if runtime.GOOS == "windows" {
-		return errors.New("the benchmark recipes use Python's Loader, which requires Linux or macOS; use WSL")
+// findPython returns the interpreter for the recipes, and the entries of its PYTHONPATH. By default, they are the
+// virtual environment created by bench/peers/setup, and the sources in its clone. With --python, the recipes come from
+// the current directory, and the interpreter provides the shardfeed package.
+func (r *recipeOptions) findPython() (python string, path []string, err error) {
+	if r.python != "" {
+		sources, err := filepath.Abs("bench")
+		if err != nil {
+			return "", nil, err
+		}
+		if _, err := os.Stat(filepath.Join(sources, "recipes")); err != nil {
+			return "", nil, fmt.Errorf("cannot find the benchmark recipes: %w; with --python, run the command in the root of a clone of shardfeed", err)
+		}
+		return r.python, append([]string{sources}, filepath.SplitList(os.Getenv("PYTHONPATH"))...), nil
 	}
 	cache, err := disk.UserCacheDir()
 	if err != nil {
-		return err
+		return "", nil, err
+	}
+	venv := filepath.Join(cache, "shardfeed", "peers")
+	clone := filepath.Join(venv, "clone")
+	if _, err := os.Stat(filepath.Join(clone, "bench", "recipes")); err != nil {
+		return "", nil, fmt.Errorf("the benchmark recipes are not installed: %w; run bench/peers/setup in a clone of shardfeed", err)
+	}
+	return filepath.Join(venv, "bin", "python"), []string{filepath.Join(clone, "bench"), filepath.Join(clone, "python")}, nil
+}
+
+// call runs "python -m recipes" with the given action and arguments. It configures the recipes and the Python Loader to
+// use the current executable.
+func (r *recipeOptions) call(ctx context.Context, action string, args []string) error {
+	if runtime.GOOS == "windows" {
+		return errors.New("the benchmark recipes use Python's Loader, which requires Linux or macOS; use WSL")
 	}
 	self, err := os.Executable()
 	if err != nil {
 		return err
 	}
-	venv := filepath.Join(cache, "shardfeed", "peers")
-	if _, err := os.Stat(filepath.Join(venv, "clone", "bench", "recipes")); err != nil {
-		return fmt.Errorf("the benchmark recipes are not installed: %w; run bench/peers/setup in a clone of shardfeed", err)
+	python, dirs, err := r.findPython()
+	if err != nil {
+		return err
 	}
-	path := filepath.Join(venv, "clone", "bench") + string(os.PathListSeparator) + filepath.Join(venv, "clone", "python")
-	cmd := exec.CommandContext(ctx, filepath.Join(venv, "bin", "python"), append([]string{"-m", "recipes", action}, args...)...)
+	path := strings.Join(dirs, string(os.PathListSeparator))
+	cmd := exec.CommandContext(ctx, python, append([]string{"-m", "recipes", action}, args...)...)
 	cmd.Env = append(os.Environ(), "SHARDFEED_COMMAND="+self, "PYTHONPATH="+path, "PYTHONSAFEPATH=1", "PYTHONDONTWRITEBYTECODE=")
 	cmd.Stdout, cmd.Stderr = os.Stdout, os.Stderr
 	cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGTERM) } // lets it stop its subprocesses

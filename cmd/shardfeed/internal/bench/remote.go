@@ -19,8 +19,8 @@ func (o *options) applyRemoteAndSoakFlags(f *pflag.FlagSet) error {
 		}
 		o.Order = o.data.cfg.Order
 	}
-	if f.Changed("python") && !soak {
-		return errors.New("--python requires --measure soak")
+	if f.Changed("python") && !soak && !f.Changed("recipes") {
+		return errors.New("--python requires --measure soak or --recipes")
 	}
 	if f.Changed("time") {
 		o.Soak.Time = o.Time
