@@ -1,3 +1,5 @@
+//go:build linux
+
 package nccl
 
 // AgreedCalls returns the number of calls for which this rank has exchanged messages with rank 0.
