@@ -27,7 +27,7 @@
 // A [Dataset] describes the samples before they are opened. Start with [Files], or with [Own] for
 // custom data. The examples show these jobs:
 //
-//   - [Dataset.Split] holds out rows for a test.
+//   - [Dataset.Split] holds out rows for a test, and [Dataset.SplitByClass] holds out the same share of each class.
 //   - [Mix] draws from several sources by weight.
 //   - [Dataset.Pack] joins documents into rows of one length.
 //   - [Dataset.Bucket] makes batches of rows that have similar lengths.

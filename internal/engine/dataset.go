@@ -44,6 +44,27 @@ func (d Dataset) Split(fraction float64, seed uint64, classes []int) (some, rest
 	return side(false), side(true)
 }
 
+// SplitByClass implements pipeline.Dataset.SplitByClass.
+func (d Dataset) SplitByClass(fraction float64, seed uint64, column string) (some, rest Dataset) {
+	d = freeze(d).rejectStreams("split", splitStreamsAdvice)
+	// The first side to be opened reads the classes. The other side must use the same ones, or the two could overlap,
+	// because options such as Fill can change the column.
+	var sharedClasses atomic.Pointer[[]int]
+	side := func(isRest bool) Dataset {
+		return d.derive(view.Direct, func(s *view.Set) (*view.Set, error) {
+			if sharedClasses.Load() == nil {
+				classes, err := s.ReadClasses(column)
+				if err != nil {
+					return nil, err
+				}
+				sharedClasses.CompareAndSwap(nil, &classes)
+			}
+			return s.Split(fraction, seed, *sharedClasses.Load(), isRest)
+		})
+	}
+	return side(false), side(true)
+}
+
 // SplitShards implements pipeline.Dataset.SplitShards.
 func (d Dataset) SplitShards(fraction float64, seed uint64, sizes []int) (some, rest Dataset) {
 	d = freeze(d).rejectStreams("split", splitStreamsAdvice)
