@@ -103,6 +103,10 @@ type Run struct {
 	Resume bool
 	// Options are stored in checkpoints, as a record of how the run was made.
 	Options map[string]string
+	// Notes are stored in the Notes of each checkpoint, where a program that loads the model can
+	// read them. Use them for what that program needs, such as the class names. The keys
+	// epoch_end, epoch_loss, evaluation and rows are reserved.
+	Notes map[string]string
 
 	// MaxUpdates ends the run early, after this many updates. Updates before a
 	// resume count. 0 means no limit.

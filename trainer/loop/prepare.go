@@ -19,6 +19,9 @@ func (r *Run) prepare(g trainer.Group) error {
 	if err := r.checkBest(); err != nil {
 		return err
 	}
+	if err := r.checkNotes(); err != nil {
+		return err
+	}
 	if err := r.prepareData(g); err != nil {
 		return err
 	}

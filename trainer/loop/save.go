@@ -3,6 +3,7 @@ package loop
 import (
 	"context"
 	"errors"
+	"fmt"
 	"maps"
 	"math"
 	"strconv"
@@ -112,13 +113,25 @@ func (t *training) save(ctx context.Context) error {
 	return t.ignoreCleanupError(checkpoint.Save(t.Checkpoint, c, t.Keep))
 }
 
-// checkpointNotes returns the Notes for a new checkpoint, which record the epoch's mean loss and any work that is
-// still pending.
-func (t *training) checkpointNotes() map[string]string {
-	if t.ddp.Steps() == 0 {
-		return nil
+// checkNotes returns an error if Run.Notes has a key that the training loop uses.
+func (r *Run) checkNotes() error {
+	for _, key := range []string{epochEndNote, evaluationNote, lossNote, rowsNote} {
+		if _, ok := r.Notes[key]; ok {
+			return fmt.Errorf("loop: the key %q of Run.Notes is reserved; use another key", key)
+		}
 	}
-	notes := map[string]string{lossNote: strconv.FormatFloat(t.losses.mean(), 'g', -1, 64)}
+	return nil
+}
+
+// checkpointNotes returns the Notes for a new checkpoint, which contain Run.Notes, the epoch's mean loss and any work
+// that is still pending.
+func (t *training) checkpointNotes() map[string]string {
+	notes := map[string]string{}
+	maps.Copy(notes, t.Notes)
+	if t.ddp.Steps() == 0 {
+		return notes
+	}
+	notes[lossNote] = strconv.FormatFloat(t.losses.mean(), 'g', -1, 64)
 	if t.position.Step == 0 {
 		notes[epochEndNote] = notePending
 	} else if t.Test != nil && t.ddp.Steps() == t.finalUpdate {

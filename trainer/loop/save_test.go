@@ -237,3 +237,24 @@ func TestOnEpochIsCalledAfterResumeWithShorterEpoch(t *testing.T) {
 		}
 	}
 }
+
+// Run.Notes are in the first checkpoint, in those saved mid-epoch, and in those that an evaluation has amended.
+func TestEveryCheckpointHasRunNotes(t *testing.T) {
+	dir := t.TempDir()
+	mustTrain(t, 1, func(_ int, r *loop.Run) {
+		r.Checkpoint, r.SaveEvery, r.Epochs = dir, 5, 1
+		r.Notes = map[string]string{"classes": `["cat","dog"]`}
+	})
+	for _, name := range []string{"step-0", "step-5", checkpoint.Latest} {
+		if c, err := checkpoint.Peek(dir, name, nil); err != nil || c.Notes["classes"] != `["cat","dog"]` {
+			t.Errorf("%s has the notes %v (error %v), want the classes", name, c.Notes, err)
+		}
+	}
+}
+
+func TestReservedNoteIsRejected(t *testing.T) {
+	_, err := train(t.Context(), 1, func(_ int, r *loop.Run) { r.Notes = map[string]string{"rows": "100"} })
+	if want := `the key "rows" of Run.Notes is reserved`; err == nil || !strings.Contains(err.Error(), want) {
+		t.Errorf("got the error %v, want one with %q", err, want)
+	}
+}
