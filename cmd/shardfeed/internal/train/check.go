@@ -9,6 +9,7 @@ import (
 	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/cli"
 	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/input"
 	"github.com/shardfeed/shardfeed/internal/storage"
+	"github.com/shardfeed/shardfeed/trainer/nn"
 	"github.com/shardfeed/shardfeed/trainer/ranks/rendezvous"
 )
 
@@ -90,8 +91,8 @@ func (o *options) checkSplitLabels(ctx context.Context, data dataSplit, rank, nu
 	return nil
 }
 
-// preflight validates the dataset, the model and the checkpoint before the ranks are started, so that an error is
-// reported once rather than by every rank.
+// preflight validates the dataset, the model, its weights and the checkpoint before the ranks are started, so that an
+// error is reported once rather than by every rank.
 func (o *options) preflight(ctx context.Context, nproc int) error {
 	if o.globalBatch < nproc {
 		return cli.Usagef("--global-batch (%d) must be at least --nproc (%d) so that every rank gets "+
@@ -101,7 +102,11 @@ func (o *options) preflight(ctx context.Context, nproc int) error {
 	if err != nil {
 		return err
 	}
-	if _, err = o.buildNetwork(train, nil); err == nil {
+	net, err := o.buildNetwork(train, nil)
+	if err == nil {
+		_, err = o.loadWeights(&nn.Classifier{Net: net}, net)
+	}
+	if err == nil {
 		err = o.checkCheckpoint(train)
 	}
 	return errors.Join(err, train.Close(), test.Close())

@@ -12,6 +12,7 @@ import (
 	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/launch"
 	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/train/compare"
 	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/train/device"
+	"github.com/shardfeed/shardfeed/trainer/checkpoint"
 )
 
 // options holds the flags of the train command and the state derived from them.
@@ -20,6 +21,9 @@ type options struct {
 	data, cache string
 	classes     int
 	imageSize   int
+	augment     bool
+	normalize   bool
+	holdout     float64
 	order, tail string
 	lanes       int
 	globalBatch int
@@ -27,6 +31,7 @@ type options struct {
 	seed        uint64
 
 	model               string
+	weights             string
 	precision           string
 	dropout             float64
 	syncBN              bool
@@ -69,9 +74,10 @@ type options struct {
 	localRanks     int       // number of ranks on this machine; 0 in a process that runs no rank
 	startTime      time.Time // when the user started the command
 	datasets       datasetPair
-	dataRules      dataRules         // how the run reads its dataset
-	compareEntries []compare.Entry   // parsed value of --compare
-	flagValues     map[string]string // flag values by name, passed to ranks and saved in checkpoints
+	previous       *checkpoint.Checkpoint // the latest checkpoint in --checkpoint, without tensors; nil if there is none
+	dataRules      dataRules              // how the run reads its dataset
+	compareEntries []compare.Entry        // parsed value of --compare
+	flagValues     map[string]string      // flag values by name, passed to ranks and saved in checkpoints
 }
 
 func (o *options) addDataFlags(f *pflag.FlagSet) {
@@ -81,8 +87,13 @@ func (o *options) addDataFlags(f *pflag.FlagSet) {
 	f.IntVar(&o.classes, "classes", 10, "number of classes, if the dataset has no class names; labels start at 0")
 	f.IntVar(&o.imageSize, "image-size", 0, "resize and crop images to this height and width (default: "+
 		"all images must be the same size as the first)")
+	f.BoolVar(&o.augment, "augment", false, "crop and flip training images at random, and resize and center-crop "+
+		"test images (requires --image-size)")
+	f.BoolVar(&o.normalize, "normalize", false, "normalize images with ImageNet's mean and standard deviation, "+
+		"as pretrained weights expect")
+	f.Float64Var(&o.holdout, "holdout", defaultHoldout, "fraction of the rows to hold out for testing, if the data has no test split")
 	f.IntVar(&o.globalBatch, "global-batch", 128, "global batch size: the number of samples per step across all ranks")
-	f.Uint64Var(&o.seed, "seed", 0, "random seed for the sampling order, initial weights and dropout")
+	f.Uint64Var(&o.seed, "seed", 0, "random seed for the sampling order, initial weights, augmentation and dropout")
 	f.StringVar(&o.order, "order", "keyed", "sampling order: shuffled (or keyed), interleaved (or lanes), streaming, "+
 		"streaming:auto, torch or sequential")
 	f.IntVar(&o.lanes, "lanes", 0, input.LanesUsage)
@@ -94,6 +105,8 @@ func (o *options) addDataFlags(f *pflag.FlagSet) {
 
 func (o *options) addTrainingFlags(f *pflag.FlagSet) {
 	cli.OneOfVar(f, &o.model, "model", "model (resnet is a small one for CPUs)", models)
+	f.StringVar(&o.weights, "weights", "", "safetensors file with initial weights, named as in torchvision or timm; "+
+		"a head of another size is omitted")
 	cli.OneOfVar(f, &o.precision, "precision", "number format on GPUs (tf32 lets convolutions use tensor cores; "+
 		"bfloat16 is mixed precision, and requires a GPU)", precisions)
 	f.IntVar(&o.epochs, "epochs", 4, "number of passes over the training data")

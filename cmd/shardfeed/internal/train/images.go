@@ -53,14 +53,15 @@ func (o *options) openData(ctx context.Context, rank, world int, alloc batch.All
 		return nil, nil, err
 	}
 	if o.datasets.usesHoldout() {
-		cfg.Select, testCfg.Select = holdoutRows(o.datasets.train.rows)
+		cfg.Select, testCfg.Select = holdoutRows(o.datasets.train.rows, o.holdout)
 		testCfg.Warn = ignoreWarning // the training pipeline already warns about the same files
 		if isShardAware(o.order) && !o.dataRules.keepsHoldoutUnsorted {
 			slices.Sort(cfg.Select)
 			slices.Sort(testCfg.Select)
 		}
 	}
-	if train, err = o.openImages(ctx, o.datasets.train, cfg); err != nil {
+	trainSet, testSet := o.transformedSets()
+	if train, err = o.openImages(ctx, trainSet, cfg); err != nil {
 		return nil, nil, err
 	}
 	if o.dropLast && train.Steps() == 0 {
@@ -68,7 +69,7 @@ func (o *options) openData(ctx context.Context, rank, world int, alloc batch.All
 			"reduce --global-batch, or omit --drop-last", train.Len(), o.globalBatch)
 		return nil, nil, errors.Join(err, train.Close())
 	}
-	if test, err = o.openImages(ctx, o.datasets.test, testCfg); err != nil {
+	if test, err = o.openImages(ctx, testSet, testCfg); err != nil {
 		return nil, nil, errors.Join(err, train.Close())
 	}
 	// Each dataset numbers its classes independently, and the test set may lack some classes.

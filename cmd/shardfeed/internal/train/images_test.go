@@ -15,7 +15,7 @@ import (
 func newTestOptions(t *testing.T, path string) *options {
 	t.Setenv("SHARDFEED_CACHE", t.TempDir())
 	cmd := new(cobra.Command)
-	return &options{cmd: cmd, input: input.New(cmd), data: path, dataRules: newRunRules, order: "keyed", tail: "pad"}
+	return &options{cmd: cmd, input: input.New(cmd), data: path, dataRules: newRunRules, holdout: defaultHoldout, order: "keyed", tail: "pad"}
 }
 
 // A corrupt image is replaced by an image from the same split, so that test images never leak into training.

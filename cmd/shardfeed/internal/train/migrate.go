@@ -3,7 +3,6 @@ package train
 import (
 	"strconv"
 
-	"github.com/shardfeed/shardfeed/internal/base/fault"
 	"github.com/shardfeed/shardfeed/trainer/checkpoint"
 )
 
@@ -27,19 +26,12 @@ const currentDataVersion = 3
 // newRunRules contains the rules of a new run.
 var newRunRules = dataRules{version: strconv.Itoa(currentDataVersion)}
 
-// readDataRules returns the rules of the latest checkpoint in dir, or newRunRules if there is no valid checkpoint.
-func readDataRules(dir string) (dataRules, error) {
-	if dir == "" {
-		return newRunRules, nil
+// dataRulesOf returns the rules of the run that saved c, or newRunRules if c is nil. c comes from peekCheckpoint.
+func dataRulesOf(c *checkpoint.Checkpoint) dataRules {
+	if c == nil {
+		return newRunRules
 	}
-	var saved map[string]any
-	_, err := checkpoint.Peek(dir, checkpoint.Latest, &saved)
-	if fault.IsStorageFailure(err) {
-		return dataRules{}, err
-	} else if err != nil { // findStart reports a corrupt checkpoint
-		return newRunRules, nil
-	}
-	options, _ := saved["options"].(map[string]any)
+	options, _ := (*c.State.(*map[string]any))["options"].(map[string]any)
 	switch options[dataVersionOption] {
 	case nil:
 		return dataRules{
@@ -47,9 +39,9 @@ func readDataRules(dir string) (dataRules, error) {
 			acceptsAnyTestData:   true,
 			keepsHoldoutUnsorted: true,
 			onlyTestDirs:         []string{"test", "validation"},
-		}, nil
+		}
 	case "2":
-		return dataRules{version: "2", onlyTestDirs: []string{"test", "validation", "val", "valid", "dev"}}, nil
+		return dataRules{version: "2", onlyTestDirs: []string{"test", "validation", "val", "valid", "dev"}}
 	}
-	return newRunRules, nil
+	return newRunRules
 }

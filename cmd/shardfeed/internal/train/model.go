@@ -132,11 +132,12 @@ func (o *options) ddpConfig(choice device.Choice) trainer.Config {
 		MustMatch: []string{
 			choice.Kind(),
 			fmt.Sprintf("--samples-log: %t", o.samplesLog != ""), // the directory itself may differ between ranks
+			fmt.Sprintf("--weights: %t", o.weights != ""),
 		},
 	}
 	for _, name := range []string{
 		"epochs", "steps", "global-batch", "tail", "dropout", "syncbn", "optimizer", "lr", "schedule", "warmup",
-		"momentum", "nesterov", "weight-decay", "clip-norm", "clip-value", "grad-dtype", "precision",
+		"momentum", "nesterov", "weight-decay", "clip-norm", "clip-value", "grad-dtype", "precision", "augment", "normalize",
 	} {
 		cfg.MustMatch = append(cfg.MustMatch, "--"+name+" "+o.flagValues[name])
 	}

@@ -86,6 +86,18 @@ func (o *options) train(ctx context.Context, world rendezvous.World, b device.Ba
 	if err != nil {
 		return err
 	}
+	model := b.Classifier(net)
+	notice, err := o.loadWeights(model, net)
+	if err != nil {
+		return err
+	}
+	if notice != "" && world.Rank == 0 {
+		cli.Logf("%s", notice)
+	}
+	notes, err := o.checkpointNotes()
+	if err != nil {
+		return err
+	}
 	report := newReporter(o, world.Rank, begin.Updates, updates)
 	defer report.bar.Clear()
 	o.failpoint("first step")
@@ -98,7 +110,7 @@ func (o *options) train(ctx context.Context, world rendezvous.World, b device.Ba
 		Epochs:     o.epochs,
 		MaxUpdates: o.steps,
 		Device:     b.Device,
-		Model:      failpointModel{b.Classifier(net), o.failpoint},
+		Model:      failpointModel{model, o.failpoint},
 		Optimizer:  o.newOptimizer(updates),
 		DDP:        o.ddpConfig(b.Choice),
 		Checkpoint: o.checkpoint,
@@ -106,6 +118,7 @@ func (o *options) train(ctx context.Context, world rendezvous.World, b device.Ba
 		Keep:       o.keep,
 		Resume:     true, // findStart has checked --resume
 		Options:    o.savedOptions(),
+		Notes:      notes,
 		Stop:       p.stop,
 		Log:        newLogger(world),
 		BeforeSave: samples.sync,

@@ -20,27 +20,11 @@ import (
 	"github.com/shardfeed/shardfeed/internal/files/disk"
 	"github.com/shardfeed/shardfeed/internal/files/splitname"
 	"github.com/shardfeed/shardfeed/internal/storage"
-	"github.com/shardfeed/shardfeed/sampler"
 	files "github.com/shardfeed/shardfeed/shards/images"
 )
 
 // datasetPair holds the training and test datasets of a run.
 type datasetPair struct{ train, test imageSet }
-
-// usesHoldout reports whether the run lacks a separate test set, in which case 10% of the training rows are held out
-// for testing.
-func (s datasetPair) usesHoldout() bool { return s.train.dataSplit == s.test.dataSplit }
-
-// holdoutRows shuffles n row indices and splits them into 90% for training and 10% for testing. The result is
-// deterministic.
-func holdoutRows(n int) (train, test []int) {
-	rows, at := make([]int, n), sampler.Shuffled(n).Epoch(0, 0)
-	for i := range rows {
-		rows[i] = at(i)
-	}
-	tenth := (n + 9) / 10
-	return rows[tenth:], rows[:tenth]
-}
 
 // ignoreWarning is a no-op warning callback. It avoids duplicate warnings when a dataset is opened more than once.
 func ignoreWarning(string) {}

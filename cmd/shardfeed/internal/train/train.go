@@ -62,6 +62,8 @@ over the environment, and the environment over the file.`,
   shardfeed train --nproc 4 --epochs 10 --json
   shardfeed train --model cnn --syncbn --optimizer adamw --schedule cosine
   shardfeed train --data photos --image-size 224 --model resnet18 --device cuda
+  shardfeed train --data photos --image-size 224 --model resnet18 \
+      --weights model.safetensors --augment --normalize --holdout 0.2 --lr 0.01
   shardfeed train --compare 1,2,4 --out compared
   shardfeed train --checkpoint runs/a --checkpoint-every 100 --steps 250
   shardfeed train --checkpoint runs/a --checkpoint-every 100 --resume
@@ -202,10 +204,14 @@ func (o *options) prepare(ctx context.Context, f *pflag.FlagSet) (err error) {
 			return err
 		}
 	}
-	if o.dataRules, err = readDataRules(o.checkpoint); err != nil {
+	if o.previous, err = peekCheckpoint(o.checkpoint); err != nil {
 		return err
 	}
+	o.dataRules = dataRulesOf(o.previous)
 	if o.datasets, err = o.findDatasets(ctx); err != nil {
+		return err
+	}
+	if err := cmp.Or(o.checkTransforms(), o.checkResumeFlags(), o.checkHoldout(f.Changed("holdout"))); err != nil {
 		return err
 	}
 	if n := len(o.datasets.train.classes); n > 0 && !f.Changed("classes") {
@@ -221,7 +227,8 @@ func (o *options) prepare(ctx context.Context, f *pflag.FlagSet) (err error) {
 	o.flagValues = map[string]string{}
 	f.VisitAll(func(flag *pflag.Flag) {
 		value := flag.Value.String()
-		unset := value == "" && !flag.Changed // some flags don't accept ""
+		// Some flags don't accept "", and even the default of --holdout is an error for data with a test split.
+		unset := !flag.Changed && (value == "" || flag.Name == "holdout")
 		if flag.Name != "help" && flag.Name != localRank && !unset {
 			o.flagValues[flag.Name] = value
 		}

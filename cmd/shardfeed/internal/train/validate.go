@@ -36,6 +36,7 @@ func (o *options) validate() error {
 	}
 	fraction("momentum", o.momentum)
 	fraction("dropout", o.dropout)
+	check("holdout", o.holdout, o.holdout > 0 && o.holdout < 1, "greater than 0 and less than 1")
 	finite := func(name string, value float64) {
 		check(name, value, value >= 0 && !math.IsInf(value, 0), "a finite, non-negative number")
 	}
@@ -59,6 +60,7 @@ func (o *options) validate() error {
 			errs = append(errs, fmt.Errorf(format, args...))
 		}
 	}
+	rejectIf(o.augment && o.imageSize == 0, "--augment requires --image-size, which is the size of the random crops")
 	rejectIf(o.nesterov && (o.momentum == 0 || o.optimizer != "sgd"), "--nesterov requires --optimizer sgd and a positive --momentum")
 	rejectIf(o.syncBN && o.model == "mlp", "--syncbn requires --model cnn, resnet, resnet18 or resnet34; "+
 		"model %s has no batch norm layers", o.model)
