@@ -205,12 +205,14 @@ func (p *plan) testEmbeddings() {
 	p.addAfterBuild(uncachedGoTest("embeddings-example", command, goInputs("./examples/embeddings/...")))
 }
 
-// testTrainedResNet queues a nightly step that compares the trainer's layers with PyTorch's, using the pretrained
-// ResNet-18 weights fetched by the "downloads" step.
+// testTrainedResNet queues a nightly step that compares the trainer's layers and the train command with PyTorch, using
+// the pretrained ResNet-18 weights fetched by the "downloads" step.
 func (p *plan) testTrainedResNet() {
 	if p.hasPython {
-		command := p.isolationPrefix() + "trainer/nn/testdata/with-resnet18 " + shellQuote(p.python) + " go test -run TestTrainedResNet18 ./trainer/nn"
-		p.addAfterBuild(uncachedGoTest("trained-resnet", command, goInputs("./trainer/nn")).nightlyOnly())
+		python := shellQuote(p.python)
+		command := p.isolationPrefix() + "trainer/nn/testdata/with-resnet18 " + python + " env SHARDFEED_PYTHON=" + python +
+			" go test -run TestTrainedResNet18 ./trainer/nn ./cmd/shardfeed"
+		p.addAfterBuild(uncachedGoTest("trained-resnet", command, goInputs("./trainer/nn ./cmd/shardfeed")).nightlyOnly())
 	}
 }
 

@@ -1,34 +1,32 @@
-// Finetune fine-tunes a pretrained ResNet-18 on a directory of images in two stages, and
-// then classifies other images using only the checkpoint.
+// Finetune fine-tunes a pretrained ResNet-18 on a directory with one subdirectory of images per class. It validates
+// on a fifth of each class, saves checkpoints, and resumes from them.
 //
-//	go run ./examples/finetune resnet18.safetensors DIR
-//
-// DIR/train and DIR/val contain one directory of images per class.
+//	go build ./examples/finetune
+//	shardfeed launch --nproc 2 -- ./finetune model.safetensors DIR
 package main
 
 import (
 	"context"
+	"encoding/json"
 	"flag"
 	"fmt"
 	"log"
-	"os"
-	"path/filepath"
-	"strings"
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/pipeline"
+	"github.com/shardfeed/shardfeed/shards"
 	"github.com/shardfeed/shardfeed/trainer"
+	"github.com/shardfeed/shardfeed/trainer/backend"
 	"github.com/shardfeed/shardfeed/trainer/checkpoint"
 	"github.com/shardfeed/shardfeed/trainer/loop"
 	"github.com/shardfeed/shardfeed/trainer/nn"
 	"github.com/shardfeed/shardfeed/trainer/optim"
-	"github.com/shardfeed/shardfeed/trainer/ranks/local"
+	"github.com/shardfeed/shardfeed/trainer/ranks/rendezvous"
 )
 
 var (
-	size   = flag.Int("size", 224, "height and width of the model's input")
-	epochs = flag.Int("epochs", 2, "number of epochs per stage")
-	out    = flag.String("out", "finetuned", "directory for checkpoints")
+	size = flag.Int("size", 224, "height and width of the model's input")
+	gpu  = flag.Bool("gpu", false, "train on one GPU per rank")
 )
 
 func main() {
@@ -36,106 +34,55 @@ func main() {
 	if flag.NArg() != 2 {
 		log.Fatal("usage: finetune [flags] WEIGHTS DIR")
 	}
-	if err := run(context.Background(), flag.Arg(0), flag.Arg(1)); err != nil {
-		log.Fatal(err)
-	}
+	finetune(context.Background(), flag.Arg(0), flag.Arg(1))
 }
 
-func run(ctx context.Context, weightsFile, dir string) error {
-	if _, err := os.Stat(*out); err == nil {
-		return fmt.Errorf("%s already exists; specify a new directory with -out", *out)
+func finetune(ctx context.Context, weightsFile, dir string) {
+	world, err := rendezvous.FromEnv()
+	check(err)
+	process, err := backend.Config{GPU: *gpu}.Join(ctx, world)
+	check(err)
+	defer process.Close()
+
+	heldOut, rest := pipeline.Files(dir, shards.Options{}).SplitByClass(0.2, 0, "label")
+	cfg := pipeline.Config{GlobalBatch: 32, Rank: world.Rank, World: world.Size}
+	cfg.Images = pipeline.Images{
+		Height: *size, Width: *size, Resize: *size * 256 / 224, Planar: true,
+		Type: batch.Float32, Mean: []float64{0.485, 0.456, 0.406}, Std: []float64{0.229, 0.224, 0.225},
 	}
+	validation, err := heldOut.Open(ctx, cfg)
+	check(err)
+	defer validation.Close()
+	cfg.Images.Resize, cfg.Images.Crop, cfg.Images.Flip = 0, "random", true
+	training, err := rest.Open(ctx, cfg)
+	check(err)
+	defer training.Close()
+	classes := training.Classes()["label"]
+	classesJSON, err := json.Marshal(classes)
+	check(err)
+
+	net := nn.ResNet18(3, *size, *size, len(classes))
+	nn.SyncBatchNorm(net, process.Group)
+	model := process.Classifier(net)
 	weights, err := checkpoint.ReadFile(weightsFile)
-	if err != nil {
-		return err
-	}
-	err = local.Spawn(ctx, 2, func(ctx context.Context, group *local.Group) error {
-		return finetune(ctx, group, weights, dir)
-	}).Wait()
-	if err != nil {
-		return err
-	}
-	return predict(ctx, filepath.Join(dir, "val"))
-}
+	check(err)
+	check(trainer.Load(model, weights, "fc")) // all layers except the head
 
-// photos prepares images as those were on which the net was trained.
-func photos(crop string) pipeline.Images {
-	return pipeline.Images{
-		Height: *size, Width: *size, Crop: crop, Planar: true, Type: batch.Float32,
-		Mean: []float64{0.485, 0.456, 0.406}, Std: []float64{0.229, 0.224, 0.225},
-	}
-}
-
-func finetune(ctx context.Context, group trainer.Group, weights []trainer.Tensor, dir string) error {
-	cfg := pipeline.Config{GlobalBatch: 16, Rank: group.Rank(), World: group.Size(), Images: photos("center")}
-	test, err := pipeline.Open(ctx, filepath.Join(dir, "val"), cfg)
-	if err != nil {
-		return err
-	}
-	defer test.Close()
-	cfg.Images = photos("random")
-	cfg.DropLast = true // BatchNorm needs more than one row on each rank
-	data, err := pipeline.Open(ctx, filepath.Join(dir, "train"), cfg)
-	if err != nil {
-		return err
-	}
-	defer data.Close()
-	names := data.Classes()["label"]
-
-	model := &nn.Classifier{Net: nn.ResNet18(3, *size, *size, len(names))}
-	if err := trainer.Load(model, weights, "fc"); err != nil { // all but the head
-		return err
-	}
-	for _, p := range model.Params() {
-		if !strings.HasPrefix(p.Name, "fc.") {
-			p.Role = trainer.Frozen
-		}
-	}
-	stage := loop.Run{Data: data, Test: test, Epochs: *epochs, Model: model}
-	stage.Optimizer = &optim.AdamW{LR: optim.Constant(1e-2)}
-	if _, err := stage.Train(ctx, group); err != nil {
-		return err
-	}
-
-	for _, p := range model.Params() {
-		p.Role = trainer.Trained
-	}
-	stage.Optimizer = &optim.AdamW{LR: optim.Constant(1e-4)}
-	stage.Checkpoint = *out
-	result, err := stage.Train(ctx, group)
-	if err == nil && group.Rank() == 0 {
+	result, err := loop.Run{
+		Data: training, Test: validation, Epochs: 3,
+		Model: model, Device: process.Device,
+		Optimizer:  &optim.SGD{LR: optim.Constant(0.01), Momentum: 0.9},
+		Checkpoint: "finetuned", Keep: 1, Resume: true,
+		Notes: map[string]string{"classes": string(classesJSON)},
+	}.Train(ctx, process.Group)
+	check(err)
+	if world.Rank == 0 {
 		fmt.Printf("accuracy %.1f %%\n", 100*result.Score.All().Accuracy())
 	}
-	return err
 }
 
-func predict(ctx context.Context, dir string) error {
-	data, err := pipeline.Open(ctx, dir, pipeline.Config{BatchSize: 16, Images: photos("center")})
+func check(err error) {
 	if err != nil {
-		return err
+		log.Fatal(err)
 	}
-	defer data.Close()
-	names := data.Classes()["label"]
-
-	saved, err := checkpoint.Load(*out, checkpoint.Best, nil)
-	if err != nil {
-		return err
-	}
-	model := &nn.Classifier{Net: nn.ResNet18(3, *size, *size, len(names))}
-	if err := trainer.Load(model, saved.Tensors); err != nil {
-		return err
-	}
-	for b, err := range data.Epoch(ctx, 0, 0) {
-		if err != nil {
-			return err
-		}
-		predicted, err := model.Predict(ctx, b, nil)
-		if err != nil {
-			return err
-		}
-		for row, class := range predicted {
-			fmt.Printf("%s: %s\n", data.File(b.Samples[row]), names[class])
-		}
-	}
-	return nil
 }

@@ -11,7 +11,6 @@ import (
 	"math/rand/v2"
 	"os"
 	"path/filepath"
-	"strings"
 	"testing"
 
 	"github.com/shardfeed/shardfeed/internal/testsupport/long"
@@ -23,16 +22,18 @@ import (
 	"github.com/shardfeed/shardfeed/trainer/ranks/local"
 )
 
-// writeImageFolder writes n noisy PNG images to dir, with one subdirectory per class. Images are red in class 0 and
-// green in class 1.
+// writeImageFolder writes n noisy PNG images to dir, with one subdirectory per class. Images have more red than green
+// in class 0, and more green than red in class 1.
 func writeImageFolder(t *testing.T, dir string, n int) {
 	r := rand.New(rand.NewPCG(uint64(n), 0))
 	for i := range n {
 		photo := image.NewRGBA(image.Rect(0, 0, 40, 40))
+		tint := []int{r.IntN(60), r.IntN(60), r.IntN(150)}
+		tint[i%2] += 130
 		for at := range photo.Pix {
-			photo.Pix[at] = uint8(r.IntN(30))
-			if at%4 == i%2 || at%4 == 3 {
-				photo.Pix[at] = 255
+			photo.Pix[at] = 255 // opaque
+			if channel := at % 4; channel < 3 {
+				photo.Pix[at] = uint8(tint[channel] + r.IntN(60))
 			}
 		}
 		var file bytes.Buffer
@@ -69,8 +70,7 @@ func TestFinetunedModelClassifiesImages(t *testing.T) {
 	loadInPyTorch := pytorchCodeInGuide(t)
 	t.Chdir(t.TempDir())
 	t.Setenv("SHARDFEED_CACHE", t.TempDir())
-	writeImageFolder(t, "photos/train", 99) // the last batch would give one rank a single row
-	writeImageFolder(t, "photos/val", 9)
+	writeImageFolder(t, "photos", 400)
 	pretrained := writeWeights(t, "pretrained")
 	printed, err := os.Create("printed")
 	if err != nil {
@@ -79,33 +79,26 @@ func TestFinetunedModelClassifiesImages(t *testing.T) {
 	defer printed.Close()
 	defer func(stdout *os.File) { os.Stdout = stdout }(os.Stdout)
 	os.Stdout = printed
-	*size, *epochs = 32, 1
-	if err := run(t.Context(), "pretrained/step-0/model.safetensors", "photos"); err != nil {
-		t.Fatal(err)
-	}
-
-	text, err := os.ReadFile("printed")
-	if err != nil {
-		t.Fatal(err)
-	}
-	for i := range 9 {
-		if want := fmt.Sprintf("class%d/%d.png: class%[1]d\n", i%2, i); !strings.Contains(string(text), want) {
-			t.Errorf("the program didn't print %q:\n%s", want, text)
-		}
+	*size = 32
+	finetune(t.Context(), "pretrained/step-0/model.safetensors", "photos")
+	if text, err := os.ReadFile("printed"); err != nil || string(text) != "accuracy 100.0 %\n" {
+		t.Errorf("the program printed %q (error %v), want an accuracy of 100 %%", text, err)
 	}
 
 	t.Run("PyTorch", func(t *testing.T) { runPyTorch(t, loadInPyTorch+classifyInPyTorch) })
 
-	// The second fine-tuning stage must change the first layer, but only slightly.
-	saved, err := checkpoint.Load(*out, checkpoint.Latest, nil)
+	// Training starts from the pretrained weights, so the first layer stays correlated with them. Independent random
+	// weights would have a cosine similarity near 0.
+	saved, err := checkpoint.Load("finetuned", checkpoint.Latest, nil)
 	if err != nil {
 		t.Fatal(err)
 	}
-	change := 0.0
+	var dot, before, after float64
 	for i, v := range saved.Tensors[0].Data {
-		change = max(change, math.Abs(float64(v-pretrained[0].Data[i])))
+		old := pretrained[0].Data[i]
+		dot, before, after = dot+float64(old*v), before+float64(old*old), after+float64(v*v)
 	}
-	if change == 0 || change > 1e-3 {
-		t.Errorf("%s has moved by %v from its pretrained values", saved.Tensors[0].Name, change)
+	if similarity := dot / math.Sqrt(before*after); similarity < 0.2 || before == after {
+		t.Errorf("%s has a cosine similarity of %v to its pretrained values, want from 0.2 to less than 1", saved.Tensors[0].Name, similarity)
 	}
 }
