@@ -54,6 +54,8 @@ func (d *DDP[B]) exchangeReports(ctx context.Context, rate float64) ([]report, e
 		}
 	}
 	d.message = msg
+	// Building the report may wait for the compute stream, which from now on waits for the other ranks.
+	d.endScheduledStep(d.queueNorm)
 	texts, err := d.allGatherSameLength(ctx, msg)
 	if err != nil {
 		return nil, err

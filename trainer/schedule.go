@@ -92,7 +92,7 @@ func (d *DDP[B]) beginScheduledStep(ctx context.Context, stages []schedule.Stage
 	}
 	step, err := d.scheduler.BeginStep(ctx, calls, schedule.Rows{Step: uint32(rows), Update: uint32(d.rows + rows)})
 	if err != nil {
-		return fmt.Errorf("trainer: failed to start step %d on all ranks: %w", d.steps, err)
+		return fmt.Errorf("trainer: the ranks could not begin step %d together: %w", d.steps, err)
 	}
 	d.scheduled = scheduledStep{Step: step, buffersAreDue: makesUpdate && d.buffers.Len() > 0}
 	return nil
@@ -125,11 +125,11 @@ func (d *DDP[B]) allReduce(ctx context.Context, v Floats) (wait func() error, er
 	return func() error { return nil }, s.Queue(ctx, callOn(schedule.Gradients, v))
 }
 
-// endScheduledStep queues the end of the scheduled step, if there is one. after, if not nil, queues computation that
+// endScheduledStep queues the end of the scheduled step, if one is open. after, if not nil, queues computation that
 // needs the results of all collectives. If that fails, waitForScheduledStep returns the error.
 func (d *DDP[B]) endScheduledStep(after func() error) {
 	s := &d.scheduled
-	if s.Step == nil {
+	if s.Step == nil || s.hasEnded {
 		return
 	}
 	err := s.Join()

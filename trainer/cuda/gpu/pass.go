@@ -115,7 +115,7 @@ func (p *pass) run(begin schedule.Begin) (err error) {
 			return err
 		}
 	}
-	if p.train && p.labels == nil {
+	if p.train && p.loss != nil {
 		return p.flush() // the loss is already known
 	}
 	p.copyOut(p.results, output)

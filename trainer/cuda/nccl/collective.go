@@ -29,7 +29,7 @@ type pendingCall struct {
 	isStatistics bool // whether values are float64, for whose sum the compute stream waits
 
 	// These fields are used only by a step; see step.go.
-	parts  []*pendingCall // the collectives that have been queued
+	parts  []*pendingCall // the collectives that have been queued; guarded by Group.mu until queued is closed
 	queued chan struct{}  // closed when parts and end are final; end stays nil if the GPU has failed
 
 	hasSlowStart atomic.Bool // whether NCCL has been slow to start the operation on some rank
@@ -297,9 +297,8 @@ func (g *Group) waitForEnd(call *pendingCall) error {
 // waitForCompletion waits for call to finish on the GPU, while polling for NCCL errors and enforcing the timeout. All
 // earlier calls must have finished.
 func (g *Group) waitForCompletion(call *pendingCall) error {
-	begin := time.Now()
+	s := stall{since: time.Now()}
 	defer g.listenForSlowStart(call)()
-	defer g.announceWaiting(call)()
 	ended := make(chan error, 1)
 	go func() { ended <- g.waitForEnd(call) }()
 	poll := time.NewTicker(50 * time.Millisecond)
@@ -323,27 +322,27 @@ func (g *Group) waitForCompletion(call *pendingCall) error {
 			<-ended           // if the GPU is hung, handleFailure ends this wait
 			return g.ranks.Err()
 		case <-poll.C:
-			g.ranks.Abort(g.checkProgress(call, time.Since(begin)))
+			g.ranks.Abort(g.checkProgress(call, &s))
 		}
 	}
 }
 
-// checkProgress returns an error if NCCL has failed, or if call has timed out after running for the duration elapsed.
-func (g *Group) checkProgress(call *pendingCall, elapsed time.Duration) error {
+// checkProgress returns an error if NCCL has failed, or if call has timed out.
+func (g *Group) checkProgress(call *pendingCall, s *stall) error {
 	if _, err := g.comm.Busy(call.name); err != nil {
 		return g.explainError(err)
+	}
+	if call.queued != nil {
+		if err := g.checkStep(call, s); err != nil {
+			return err
+		}
 	}
 	timeout := call.timeout
 	if call.hasSlowStart.Load() {
 		timeout = g.connectTimeout()
 	}
-	// If the program is already waiting for its next call, let that time out first, because its error names the rank.
-	const headStart = time.Second
-	if timeout == 0 || elapsed <= timeout+headStart {
+	if timeout == 0 || time.Since(s.since) <= timeout+headStart {
 		return nil
-	}
-	if silent := g.silentRanks(call); len(silent) > 0 {
-		return g.ranks.FailTimedOut(call.name, silent)
 	}
 	return fmt.Errorf("nccl: %s did not finish within %v even though all ranks started it (%w); "+
 		"a rank, a GPU or a link between GPUs may be hung; try setting NCCL_P2P_DISABLE=1 to disable peer-to-peer transfers",

@@ -6,8 +6,6 @@ import (
 	"fmt"
 	"hash/crc32"
 	"slices"
-	"sync"
-	"time"
 
 	"github.com/shardfeed/shardfeed/pinned/cuda"
 	"github.com/shardfeed/shardfeed/trainer"
@@ -43,6 +41,7 @@ func (g *Group) BeginStep(ctx context.Context, calls []schedule.Call, rows sched
 	if err != nil {
 		return nil, err
 	}
+	g.hasOpenStep.Store(true)
 	for rank, theirs := range slices.Backward(all) {
 		s.rows += int(binary.LittleEndian.Uint32(theirs))
 		if binary.LittleEndian.Uint32(theirs[4:]) > 0 {
@@ -92,7 +91,10 @@ func (s *step) Queue(ctx context.Context, c schedule.Call) error {
 	if err != nil {
 		return g.failLaunch(part, err)
 	}
-	s.call.parts, s.remaining = append(s.call.parts, part), s.remaining[1:]
+	s.remaining = s.remaining[1:]
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	s.call.parts = append(s.call.parts, part)
 	return nil
 }
 
@@ -104,6 +106,7 @@ func (s *step) Join() error {
 func (s *step) End(cause error) {
 	defer close(s.call.queued)
 	g := s.g
+	g.hasOpenStep.Store(false)
 	if cause != nil {
 		g.Fail(cause)
 	}
@@ -121,46 +124,3 @@ func (s *step) End(cause error) {
 }
 
 func (s *step) Wait(ctx context.Context) error { return s.g.waitForResult(ctx, &s.call) }
-
-// A step has no agreement on each collective that would reveal a frozen rank. So each rank that has waited for half of
-// the timeout says so in the rendezvous store, and a timeout names the ranks that have not.
-
-func waitingKey(call *pendingCall, rank int) string {
-	return fmt.Sprint("nccl/waiting/", call.seq, "/", rank)
-}
-
-// announceWaiting tells all ranks that this rank is waiting for call, if that is a step that takes long.
-func (g *Group) announceWaiting(call *pendingCall) (stop func() bool) {
-	store := g.ranks.Store()
-	if call.queued == nil || store == nil || g.cfg.Timeout == 0 {
-		return func() bool { return false }
-	}
-	return time.AfterFunc(g.cfg.Timeout/2, func() {
-		_ = store.Set(g.ranks.Context(), waitingKey(call, g.Rank()), nil) // fails only if the group has failed or is closed
-	}).Stop
-}
-
-// silentRanks returns the ranks that have not announced that they are waiting for call, which has timed out.
-func (g *Group) silentRanks(call *pendingCall) (silent []int) {
-	store := g.ranks.Store()
-	if call.queued == nil || store == nil {
-		return nil
-	}
-	ctx, cancel := context.WithTimeout(g.ranks.Context(), time.Second)
-	defer cancel()
-	errs := make([]error, g.Size())
-	var lookups sync.WaitGroup
-	for rank := range errs {
-		lookups.Go(func() { _, errs[rank] = store.Get(ctx, waitingKey(call, rank)) })
-	}
-	lookups.Wait()
-	if errs[g.Rank()] != nil {
-		return []int{0} // rank 0 runs the store, which has not even returned this rank's announcement
-	}
-	for rank, err := range errs {
-		if err != nil {
-			silent = append(silent, rank)
-		}
-	}
-	return silent
-}

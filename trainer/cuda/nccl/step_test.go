@@ -175,6 +175,70 @@ func trainSynchronized(choose func(rank int) (rows int, frozen bool)) trainingPr
 	}
 }
 
+// disturbStep returns a program that calls disturb before its second step, in which the ranks also compare their
+// weights.
+func disturbStep(synchronized bool, disturb func(g *nccl.Group, e *gpu.Engine, cancel func()) error) trainingProgram {
+	return func(ctx context.Context, g *nccl.Group, e *gpu.Engine) error {
+		net := nn.MLP(9, 3)
+		if synchronized {
+			net = nn.SyncBatchNorm(append(net, &nn.BatchNorm{Name: "bn", Channels: 3}), g)
+		}
+		ddp, err := trainer.New(ctx, g, &gpu.Classifier{Net: net}, &optim.SGD{Clip: optim.Clip{Norm: 1}}, trainer.Config{})
+		if err == nil {
+			_, err = stepOnRows(ctx, e, ddp, 2*g.Rank(), 2, directly)
+		}
+		if err != nil {
+			return err
+		}
+		stepCtx, cancel := context.WithCancel(ctx)
+		defer cancel()
+		_, err = stepOnRows(stepCtx, e, ddp, 4+2*g.Rank(), 2, func(step func()) {
+			g.Fail(disturb(g, e, cancel))
+			step()
+		})
+		if fmt.Printf("updates: %d, ", ddp.Steps()); err == nil {
+			fmt.Print("finished")
+		}
+		return err
+	}
+}
+
+// trainBuffers prints the running mean of an unsynchronized BatchNorm after an update in which only rank 1 has rows, and
+// after a skipped one before which rank 1 has changed it. A synchronized BatchNorm before it sums float64 values.
+func trainBuffers(ctx context.Context, g *nccl.Group, e *gpu.Engine) error {
+	fc, norm := &nn.Linear{Name: "fc", In: 9, Out: 3}, &nn.BatchNorm{Name: "local", Channels: 3}
+	net := []nn.Layer{fc, &nn.BatchNorm{Name: "synchronized", Channels: 3, Group: g}, new(nn.ReLU), norm}
+	ddp, err := trainer.New(ctx, g, &gpu.Classifier{Net: net}, new(optim.SGD), trainer.Config{SkipNonFinite: true})
+	if err != nil {
+		return err
+	}
+	mean, first, second := norm.Params()[2].Value, make([]float32, 3), make([]float32, 3)
+	_, err = stepOnRows(ctx, e, ddp, 0, 4*g.Rank(), directly)
+	if err := errors.Join(err, mean.Read(first), fc.Params()[1].Value.Write(slices.Repeat([]float32{float32(math.NaN())}, 3))); err != nil {
+		return err
+	}
+	if g.Rank() == 1 {
+		g.Fail(mean.Write(make([]float32, 3)))
+	}
+	_, err = stepOnRows(ctx, e, ddp, 4+2*g.Rank(), 2, directly)
+	err = errors.Join(err, mean.Read(second))
+	fmt.Print(first, second, ddp.Stats().Skipped)
+	return err
+}
+
+// Buffers come from the lowest rank that has rows, also after a skipped update. Sending gradients as bfloat16 does not
+// affect them, or the statistics.
+func TestScheduledStepBroadcastsBuffers(t *testing.T) {
+	requireSimulatedGPUs(t)
+	outputs := append(runRanks(t, 2, "buffers", nil), runRanks(t, 2, "buffers", []string{"NARROW=1"})...)
+	mean, _, _ := strings.Cut(outputs[0], "]")
+	for _, got := range outputs {
+		if want := mean + "] " + mean + "] 1"; got != want || !strings.HasPrefix(mean, "[0.0") {
+			t.Errorf("a rank printed %q, want the same positive mean twice, and one skipped update: %q", got, want)
+		}
+	}
+}
+
 // A scheduled step that cannot finish ends with its cause on the other ranks, and changes no weight.
 func TestScheduledStepFails(t *testing.T) {
 	requireSimulatedGPUs(t)
@@ -194,6 +258,10 @@ func TestScheduledStepFails(t *testing.T) {
 		{"killed before the gradients", "synchronized", failAt(1, 6, killed), 0, `rank 1 \(`},
 		{"frozen in the forward pass", "synchronized", failAt(1, 4, frozen), 0, "rank 1 has not arrived within 4s"},
 		{"frozen before the gradients", "synchronized", failAt(1, 6, frozen), 0, "rank 1 has not arrived within 4s"},
+		{"frozen in the first step", "synchronized", failAt(1, 1, frozen), 0, "rank 1 has not arrived within 4s"},
+		{"a hung GPU", "hung in a step", "", 0, ": 1, .*rank 1 has not arrived within 4s"},
+		{"busy GPUs are no failure", "busy in a step", "", 0, ": 2, finished$"},
+		{"canceled while a rank is frozen", "canceled step", "TIMEOUT=0 " + failAt(1, 2, frozen), 0, ": 1, .*context canceled"},
 		{"rank 0 frozen", "synchronized", failAt(0, 4, frozen), 1, "rank 0 has not arrived within 4s"},
 		{"NCCL fails", "synchronized", failAt(1, 5, 1), 0, "ncclAllReduce: unhandled cuda error"},
 		{"different layers", "different layers", "", 0, `collective mismatch at call \d+: rank 1 called training step \(collectives: 6`},
@@ -203,9 +271,9 @@ func TestScheduledStepFails(t *testing.T) {
 	} {
 		cases.Go(func() {
 			t.Run(c.name, func(t *testing.T) {
-				env := slices.DeleteFunc([]string{"TIMEOUT=4s", "START_TIMEOUT=1m", c.env}, func(v string) bool { return v == "" })
+				env := strings.Fields("TIMEOUT=4s START_TIMEOUT=5m " + c.env)
 				output := runRanks(t, 2, c.program, env, c.rank)[c.rank]
-				if !regexp.MustCompile("(?s)changed: false.*" + c.want).MatchString(output) {
+				if !regexp.MustCompile("(?s)^(changed: false|queued: true, changed: false|updates).*" + c.want).MatchString(output) {
 					t.Errorf("rank %d printed %q, want unchanged weights and %q", c.rank, output, c.want)
 				}
 			})

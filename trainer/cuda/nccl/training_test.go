@@ -30,11 +30,20 @@ import (
 type trainingProgram func(ctx context.Context, g *nccl.Group, e *gpu.Engine) error
 
 var trainingPrograms = map[string]trainingProgram{
-	"trace mlp":        traceStep(nn.MLP(144, 32, 4), false),
-	"trace resnet":     traceStep(nn.SmallResNet(1, 12, 12, 4), false),
-	"trace wrapped":    traceStep(nn.SmallResNet(1, 12, 12, 4), true),
-	"deep":             traceDeepStep,
-	"uneven":           trainUnevenly,
+	"trace mlp":      traceStep(nn.MLP(144, 32, 4), false),
+	"trace resnet":   traceStep(nn.SmallResNet(1, 12, 12, 4), false),
+	"trace wrapped":  traceStep(nn.SmallResNet(1, 12, 12, 4), true),
+	"deep":           traceDeepStep,
+	"uneven":         trainUnevenly,
+	"hung in a step": disturbStep(true, func(g *nccl.Group, e *gpu.Engine, _ func()) error { return hangGPU(g, e) }),
+	"busy in a step": disturbStep(true, func(_ *nccl.Group, e *gpu.Engine, _ func()) error {
+		return e.Device.Do(func(t *cuda.Thread) error { return t.Pause(t.Compute(), 7*time.Second) })
+	}),
+	"canceled step": disturbStep(false, func(_ *nccl.Group, _ *gpu.Engine, cancel func()) error {
+		time.AfterFunc(2*time.Second, cancel)
+		return nil
+	}),
+	"buffers":          trainBuffers,
 	"synchronized":     trainSynchronized(func(int) (int, bool) { return 2, true }),
 	"different layers": trainSynchronized(func(rank int) (int, bool) { return 2, rank == 0 }),
 	"one row":          trainSynchronized(func(rank int) (int, bool) { return rank, true }),

@@ -134,8 +134,11 @@ func (h *Hub) handlePost(rank int, m message) error {
 		if m.seq > 1 {
 			mismatch += fmt.Sprintf("; call %d was %v on all ranks", m.seq-1, h.lastOp)
 		}
-		h.fail(fmt.Sprintf("%s: collective mismatch at call %d: %s; "+
-			"all ranks must make the same calls in the same order, including calls to Alloc", h.name, m.seq, mismatch))
+		advice := "all ranks must make the same calls in the same order, including calls to Alloc"
+		if m.op.Kind == collective.Step {
+			advice += ", and must agree on which steps make an update, and on which BatchNorms are synchronized or frozen"
+		}
+		h.fail(fmt.Sprintf("%s: collective mismatch at call %d: %s; %s", h.name, m.seq, mismatch, advice))
 		return nil
 	}
 	h.lastOp = m.op

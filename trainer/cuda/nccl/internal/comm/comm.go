@@ -151,6 +151,22 @@ func (c *Comm) Busy(callName string) (bool, error) {
 	return c.pollOnControlThread(callName, 0)
 }
 
+// HasReached reports whether the GPU is known to have reached e. Like Busy, it does not wait for other calls.
+func (c *Comm) HasReached(e *cuda.Event) (done bool) {
+	if !c.mu.TryLock() {
+		return false
+	}
+	defer c.mu.Unlock()
+	if c.handle == 0 {
+		return false
+	}
+	err := c.controlDevice.Do(func(t *cuda.Thread) (err error) {
+		done, err = t.Done(e)
+		return err
+	})
+	return err == nil && done // if the GPU has failed, the wait for e reports that
+}
+
 // pollOnControlThread runs poll on the thread owned by c.controlDevice. The caller must hold c.mu.
 func (c *Comm) pollOnControlThread(callName string, timeout time.Duration) (busy bool, err error) {
 	if c.handle == 0 {
