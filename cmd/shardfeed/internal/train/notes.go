@@ -3,6 +3,7 @@ package train
 import (
 	"cmp"
 	"fmt"
+	"path/filepath"
 	"strconv"
 
 	"github.com/shardfeed/shardfeed/internal/encoding/stablejson"
@@ -42,8 +43,8 @@ func (o *options) holdoutNote() string {
 	return formatFraction(o.holdout)
 }
 
-// checkResumeFlags returns an error if the run resumes with flags that would change which rows are held out, how images
-// are prepared, or which weights the run started from.
+// checkResumeFlags returns an error if the run resumes with flags that would change which rows are held out, whether images
+// are augmented or normalized, or which weights the run started from.
 func (o *options) checkResumeFlags() error {
 	if o.previous == nil || !o.mayResume() { // findStart reports a checkpoint without --resume
 		return nil
@@ -63,7 +64,7 @@ func (o *options) checkResumeFlags() error {
 			return conflict("without --%s; omit --%[1]s to resume, or start a new run in another --checkpoint directory", flag.name)
 		}
 	}
-	if o.weights != "" && o.weights != saved["weights"] {
+	if o.weights != "" && filepath.Clean(o.weights) != filepath.Clean(saved["weights"]) {
 		return conflict("by a run that started from %s, not from --weights %s; omit --weights to resume, "+
 			"or start a new run in another --checkpoint directory", cmp.Or(saved["weights"], "random weights"), o.weights)
 	}

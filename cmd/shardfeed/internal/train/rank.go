@@ -14,6 +14,7 @@ import (
 	"github.com/shardfeed/shardfeed/pinned"
 	"github.com/shardfeed/shardfeed/trainer"
 	"github.com/shardfeed/shardfeed/trainer/backend"
+	"github.com/shardfeed/shardfeed/trainer/cuda/gpu"
 	"github.com/shardfeed/shardfeed/trainer/loop"
 	"github.com/shardfeed/shardfeed/trainer/nn"
 	"github.com/shardfeed/shardfeed/trainer/ranks/rendezvous"
@@ -110,7 +111,7 @@ func (o *options) train(ctx context.Context, world rendezvous.World, b device.Ba
 		Epochs:     o.epochs,
 		MaxUpdates: o.steps,
 		Device:     b.Device,
-		Model:      failpointModel{model, o.failpoint},
+		Model:      o.withFailpoint(model),
 		Optimizer:  o.newOptimizer(updates),
 		DDP:        o.ddpConfig(b.Choice),
 		Checkpoint: o.checkpoint,
@@ -173,6 +174,15 @@ func newLogger(world rendezvous.World) *slog.Logger {
 		log = log.With("rank", world.Rank, "world", world.Size)
 	}
 	return log
+}
+
+// withFailpoint returns model as a failpointModel, unless it runs on a GPU. A wrapper there would keep a DDP from
+// agreeing on a step's collectives at once.
+func (o *options) withFailpoint(model backend.Classifier) backend.Classifier {
+	if _, onGPU := model.(*gpu.Classifier); onGPU {
+		return model
+	}
+	return failpointModel{model, o.failpoint}
 }
 
 // failpointModel wraps a classifier so that tests can inject a fault during evaluation.
