@@ -43,7 +43,8 @@ func (e *Engine) CuDNN() (name string, err error) {
 	return name, err
 }
 
-const cudnnAdvice = "run pip install nvidia-cudnn-cu12, or set SHARDFEED_CUDNN to the path of a libcudnn.so.9 that supports the GPU"
+const cudnnAdvice = "install a version of cuDNN 9 that supports the GPU, for example with pip install nvidia-cudnn-cu12, " +
+	"and either unset SHARDFEED_CUDNN or set it to the path of that libcudnn.so.9"
 
 // CheckPrecision returns an error unless models on e can compute in the named precision; see [Classifier].
 func (e *Engine) CheckPrecision(name string) error {

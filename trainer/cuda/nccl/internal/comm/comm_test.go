@@ -3,10 +3,12 @@ package comm
 import (
 	"errors"
 	"os"
+	"runtime"
 	"strings"
 	"testing"
 
 	"github.com/shardfeed/shardfeed/internal/cudasim"
+	"github.com/shardfeed/shardfeed/internal/platform/nvidia"
 	_ "github.com/shardfeed/shardfeed/internal/testsupport/testenv"
 	"github.com/shardfeed/shardfeed/pinned/cuda"
 )
@@ -52,6 +54,11 @@ func TestCallWithoutContextIsReported(t *testing.T) {
 			t.Fatal(err)
 		}
 		if lost {
+			runtime.LockOSThread() // never unlocked, so that no other test gets this thread
+			driver, err := nvidia.Driver()
+			if err != nil || driver.Call("cuCtxSetCurrent", 0) != 0 { // Device.Queue may have left a context
+				t.Fatal("cannot detach the context:", err)
+			}
 			if err := c.Queue(func() error { return nil }); err != nil { // called outside Device.Do, so there is no context
 				t.Fatal(err)
 			}
