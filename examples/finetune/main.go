@@ -54,6 +54,7 @@ func finetune(ctx context.Context, weightsFile, dir string) {
 	check(err)
 	defer validation.Close()
 	cfg.Images.Resize, cfg.Images.Crop, cfg.Images.Flip = 0, "random", true
+	cfg.DropLast = true // BatchNorm needs more than one row
 	training, err := rest.Open(ctx, cfg)
 	check(err)
 	defer training.Close()

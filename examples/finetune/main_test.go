@@ -70,7 +70,7 @@ func TestFinetunedModelClassifiesImages(t *testing.T) {
 	loadInPyTorch := pytorchCodeInGuide(t)
 	t.Chdir(t.TempDir())
 	t.Setenv("SHARDFEED_CACHE", t.TempDir())
-	writeImageFolder(t, "photos", 400)
+	writeImageFolder(t, "photos", 401) // the last training batch would have one row
 	pretrained := writeWeights(t, "pretrained")
 	printed, err := os.Create("printed")
 	if err != nil {
