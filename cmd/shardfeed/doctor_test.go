@@ -48,7 +48,7 @@ func TestDoctorReportsAvailableDependencies(t *testing.T) {
 		}
 	}
 	_, stderr, status = runShardfeed(t, nil, "doctor", "--need", "luck")
-	if status != 2 || !strings.Contains(stderr, "must be gpu, nccl, cublas, openblas, turbojpeg, deflate or webp") {
+	if status != 2 || !strings.Contains(stderr, "must be gpu, nccl, cublas, cudnn, openblas, turbojpeg, deflate or webp") {
 		t.Errorf("--need luck: status %d\n%s", status, stderr)
 	}
 	if runtime.GOOS == "linux" {
