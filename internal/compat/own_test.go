@@ -66,7 +66,7 @@ func customSourceCases(t *testing.T) []runCase {
 		{"own", []stage{steps(own)}},
 		{"own, streaming", []stage{{data: own, order: "streaming", global: 8, accumulation: 1, batches: 3}}},
 		{"own, packed", []stage{steps(own.Pack(pipeline.Packing{Length: 16}))}},
-		{"own beside files, other weights", []stage{steps(mix(3)), steps(mix(0.5))}},
+		{"own beside files, other weights", []stage{steps(mix(3)), steps(mix(0.5)).corrected()}},
 		{"own, kept", []stage{steps(pipeline.Own("own", illustrated).Pack(keeping(16)))}},
 		{"stream, kept", []stage{steps(stream(2).Pack(keeping(16)))}},
 		{"stream, kept, other packed length", []stage{steps(stream(2).Pack(keeping(16))), steps(stream(2).Pack(keeping(32)))}},

@@ -256,7 +256,7 @@ func TestComposedDatasetsMatchGoldenChecksums(t *testing.T) {
 			got = append(got, fmt.Sprintf("%08x", crc32.ChecksumIEEE(fmt.Append(nil, name, readTokenRows(t, d, cfg, c)))))
 		}
 	}
-	if want := "fddeaa9c bd703171 a62c955e 2245ae28 4586b28b a62c955e"; strings.Join(got, " ") != want {
+	if want := "fddeaa9c 2fe2d0be a62c955e 2245ae28 4586b28b a62c955e"; strings.Join(got, " ") != want {
 		t.Errorf("the checksums are %v, want %s", got, want)
 	}
 }

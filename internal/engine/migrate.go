@@ -2,13 +2,16 @@ package engine
 
 import (
 	"fmt"
+	"regexp"
+	"strings"
 
 	"github.com/shardfeed/shardfeed/internal/base/fault"
 	"github.com/shardfeed/shardfeed/internal/engine/runstate"
+	"github.com/shardfeed/shardfeed/internal/engine/view"
 	"github.com/shardfeed/shardfeed/sampler"
 )
 
-// This file resumes from the cursors of v0.12.0 and earlier, whose rows or description may have been corrected since.
+// This file resumes from the cursors of earlier releases, whose rows or description may have been corrected since.
 
 // resumeOnCorrectedRows is like resumeAtStepBoundary for a cursor of an earlier release, which read different rows or labels
 // from the same files. The old rows cannot be restored, so with Config.AllowChanges the run keeps its position even if
@@ -40,4 +43,54 @@ func (r resumer) splitCorrections(c sampler.Cursor) []string {
 		return nil
 	}
 	return []string{"it was split after an operation that can repeat rows, and is now split first"}
+}
+
+// roundedSharesCorrection says why a cursor that roundedOrders.migrate has recognized was saved for different rows.
+const roundedSharesCorrection = "the state was saved by shardfeed v0.13.0 or earlier, which rounded a source's share of " +
+	"the mixture by more than 1% in every epoch; the source now gets its share across epochs"
+
+// roundedOrders identifies the sampling orders that v0.13.0 used for a dataset whose shares have been corrected since.
+// It maps the text that such a cursor contains to the text for the corrected order.
+type roundedOrders map[string]string
+
+// findRoundedOrders compares plan, the initial sampling plan for set, with the plan that v0.13.0 made.
+func findRoundedOrders(c Config, set *view.Set, plan *samplingPlan) (orders roundedOrders, err error) {
+	var released *samplingPlan
+	set.WithRoundedShares(func() { released, err = newSamplingPlan(c, set) })
+	if released == nil {
+		return nil, err
+	}
+	orders = roundedOrders{}
+	current := plan.orderNames()
+	for i, name := range released.orderNames() {
+		if name != current[i] {
+			orders[name] = current[i]
+		}
+	}
+	return orders, nil
+}
+
+// orderChecksum matches the text that identifies the order of a dataset that is mixed with streams.
+var orderChecksum = regexp.MustCompile(`rows in the order [0-9a-f]+`)
+
+// orderNames returns the parts of the plan's cursors that identify the orders of datasets other than streams.
+func (p *samplingPlan) orderNames() []string {
+	order := p.sampler.Cursor(0, 0).Order
+	if p.stream != nil {
+		return orderChecksum.FindAllString(order, -1)
+	}
+	name, _, _ := strings.Cut(order, " over ")
+	return []string{name}
+}
+
+// migrate reports whether order, the Order of a cursor, contains one of the orders in o. With streams, it also replaces
+// them by the corrected orders, because the streams could otherwise not continue from their saved positions.
+func (o roundedOrders) migrate(order string, hasStreams bool) (migrated string, isRounded bool) {
+	for rounded, corrected := range o {
+		isRounded = isRounded || strings.Contains(order, rounded)
+		if hasStreams {
+			order = strings.ReplaceAll(order, rounded, corrected)
+		}
+	}
+	return order, isRounded
 }

@@ -154,7 +154,7 @@ func TestResumeWithLessThanOneRowPerEpoch(t *testing.T) {
 		"fixed draw":        {mixture.Select([]int{0, 1, 2, 3, 4, 5, 6, 7}), "shuffled", false},
 		"without files":     {engine.Mix([]engine.Dataset{own(1), own(2), own(3)}, []float64{50, 49, 1}, 16), "shuffled", true},
 		"one row per epoch": {engine.Mix(sources, []float64{8, 7, 1}, 16), "shuffled", false},
-		"one and a half":    {engine.Mix(sources, []float64{16, 13, 3}, 16), "shuffled", false},
+		"one and a half":    {engine.Mix(sources, []float64{16, 13, 3}, 16), "shuffled", true},
 	} {
 		cfg := engine.Config{GlobalBatch: 8, Order: c.order}
 		all, _ := readIDsFrom(t, openDataset(t, c.data, cfg), sampler.Cursor{}, 43)
@@ -165,6 +165,49 @@ func TestResumeWithLessThanOneRowPerEpoch(t *testing.T) {
 		_, _, err := openDataset(t, c.data, cfg).Resume(withoutFingerprint(saved))
 		if (err != nil) != c.isCorrected || err != nil && !strings.Contains(err.Error(), "now gets its share") {
 			t.Errorf("%s: Resume = %v, want an error about the corrected share: %t", name, err, c.isCorrected)
+		}
+	}
+}
+
+func TestFractionalShareIsDrawnAcrossEpochs(t *testing.T) {
+	sources := sourcesOfIDs(t, 3, false)
+	for _, rowsPerEpoch := range []float64{1.5, 2.25, 20.5} {
+		mixture := engine.Mix(sources, []float64{100, 100 - rowsPerEpoch, rowsPerEpoch}, 200)
+		for _, order := range []string{"shuffled", "sequential", "streaming"} {
+			ids, _ := readIDsFrom(t, openDataset(t, mixture, engine.Config{GlobalBatch: 200, Order: order}), sampler.Cursor{}, 40)
+			drawn := len(slices.DeleteFunc(ids, func(id int64) bool { return id < 2000 }))
+			if want := 40 * rowsPerEpoch; math.Abs(float64(drawn)-want) > 1 {
+				t.Errorf("%v rows per epoch, order %s: the last source gave %d rows, want %v", rowsPerEpoch, order, drawn, want)
+			}
+		}
+	}
+}
+
+// v0.13.0 drew the share of 1.5 rows as a whole number in every epoch. Its states need AllowChanges, and the states that
+// the continued run saves do not.
+func TestResumeWithRoundedShare(t *testing.T) {
+	sources := sourcesOfIDs(t, 3, false)
+	mixture := engine.Mix(sources[1:], []float64{29, 3}, 16)
+	toReleased := strings.NewReplacer("1900545×", "29×", "196608×", "3×")
+	for name, data := range map[string]engine.Dataset{
+		"mixture":        mixture,
+		"nested mixture": engine.Mix([]engine.Dataset{sources[0], mixture}, []float64{1, 1}, 16),
+		"concatenation":  engine.Concat(sources[0], mixture),
+	} {
+		cfg := engine.Config{GlobalBatch: 8}
+		_, released := readIDsFrom(t, openDataset(t, data, cfg), sampler.Cursor{}, 3)
+		released.Order = toReleased.Replace(released.Order)
+		_, _, err := openDataset(t, data, cfg).Resume(released)
+		if err == nil || !strings.Contains(err.Error(), "now gets its share") || !strings.Contains(err.Error(), "AllowChanges") {
+			t.Errorf("%s: Resume = %v, want an error about the corrected share", name, err)
+		}
+		allowing := cfg
+		allowing.AllowChanges, allowing.Warn = true, func(string) {}
+		all, _ := readIDsFrom(t, openDataset(t, data, allowing), released, 10)
+		first, saved := readIDsFrom(t, openDataset(t, data, allowing), released, 5)
+		rest, _ := readIDsFrom(t, openDataset(t, data, cfg), saved, 5)
+		if !slices.Equal(slices.Concat(first, rest), all) {
+			t.Errorf("%s: the resumed run reads %v and %v, want %v", name, first, rest, all)
 		}
 	}
 }

@@ -176,6 +176,9 @@ func (p *Pipeline) initLoader() (err error) {
 	if p.initialPlan, err = newSamplingPlan(p.cfg, p.set); err != nil {
 		return err
 	}
+	if p.initialPlan.roundedOrders, err = findRoundedOrders(p.cfg, p.set, p.initialPlan); err != nil {
+		return err
+	}
 	if err := p.limitEpochsOfFixedDraw(); err != nil {
 		return err
 	}

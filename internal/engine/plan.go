@@ -30,7 +30,8 @@ type samplingPlan struct {
 	splitter stepSplitter        // for Config.Accumulation
 	stream   *streamPlan         // replaces runState if there are streams; nil otherwise
 
-	fixedDrawQueries // set only in the initial plan
+	fixedDrawQueries               // set only in the initial plan
+	roundedOrders    roundedOrders // set only in the initial plan; see migrate.go
 
 	files       fingerprint.Files // identifies the data in cursors
 	filesPrefix string            // files, encoded

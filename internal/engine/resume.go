@@ -1,6 +1,7 @@
 package engine
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -38,6 +39,9 @@ func (r resumer) resume(c sampler.Cursor) (next *samplingPlan, at sampler.Cursor
 	}
 	r.savedFiles, r.isMidStep = saved.files, saved.extraBatches > 0
 	r.correction = fingerprint.OutdatedBy(c.Order, slices.Concat(r.set.Corrections(), r.splitCorrections(saved.cursor)))
+	if order, isRounded := r.initialPlan.roundedOrders.migrate(saved.cursor.Order, r.set.HasStreams()); isRounded {
+		saved.cursor.Order, r.correction = order, cmp.Or(r.correction, roundedSharesCorrection)
+	}
 	if saved.files.IsKnown() && saved.files.Selection != r.initialPlan.files.Selection {
 		return nil, c, fault.Optionf("sampler: Config.Select lists different rows than when the state was saved; " +
 			"restore the original selection, or start a new epoch without the saved state")

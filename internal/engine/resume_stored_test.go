@@ -63,8 +63,29 @@ func TestResumeFromGoldenCursors(t *testing.T) {
 		}
 		stored := loadStoredRunStates(t)[i]
 		cfg.World, cfg.AllowChanges = 2, false
-		if steps, _ := runSteps(t, last, cfg, stored.Cursor, len(stored.Steps)); !reflect.DeepEqual(steps, stored.Steps) {
+		if order == "shuffled" {
+			checkCorrectedMixtureContinues(t, last, cfg, stored)
+		} else if steps, _ := runSteps(t, last, cfg, stored.Cursor, len(stored.Steps)); !reflect.DeepEqual(steps, stored.Steps) {
 			t.Errorf("%s: steps after resuming from the stored cursor =\n%v, want\n%v", order, steps, stored.Steps)
+		}
+	}
+}
+
+// checkCorrectedMixtureContinues checks a stored run that drew 6 rows per epoch from a source that is owed 5.56. It needs
+// AllowChanges. The sources are then interleaved differently, but each continues with its recorded rows.
+func checkCorrectedMixtureContinues(t *testing.T, data engine.Dataset, cfg engine.Config, stored storedRunState) {
+	if _, _, err := openDataset(t, data, cfg).Resume(stored.Cursor); err == nil || !strings.Contains(err.Error(), "now gets its share") {
+		t.Errorf("Resume = %v, want an error about the corrected share", err)
+	}
+	cfg.AllowChanges, cfg.Warn = true, func(string) {}
+	steps, _ := runSteps(t, data, cfg, stored.Cursor, len(stored.Steps))
+	const maxDelay = 2 // in steps
+	for i := range len(steps) - maxDelay {
+		nearby := slices.Concat(steps[max(0, i-maxDelay) : i+maxDelay+1]...)
+		for _, id := range stored.Steps[i] {
+			if !slices.Contains(nearby, id) {
+				t.Errorf("row %d was recorded in step %d, but the steps around it have the rows %v", id, i, nearby)
+			}
 		}
 	}
 }

@@ -35,3 +35,23 @@ func (s *Set) TrimWholeDrawSelections(order string) string {
 	}
 	return order
 }
+
+// WithRoundedShares calls describe while the mixtures in s have the weights of v0.13.0, which rounded a share of at
+// least one row the same way in every epoch. It does nothing if ShareAcrossEpochs has corrected no such share. It must
+// not run concurrently with any other use of s.
+func (s *Set) WithRoundedShares(describe func()) {
+	corrected := map[*Set][]int{}
+	for _, node := range s.findNodes(func(node *Set) bool { return node.roundedWeights != nil }) {
+		corrected[node] = node.weights
+	}
+	if len(corrected) == 0 {
+		return
+	}
+	for node := range corrected {
+		node.weights = node.roundedWeights
+	}
+	describe()
+	for node, weights := range corrected {
+		node.weights = weights
+	}
+}

@@ -120,9 +120,9 @@ func (s *Set) setShares(shares []float64) error {
 	return nil
 }
 
-// ShareAcrossEpochs corrects the mixtures that s draws from anew in each epoch, if an epoch is too short for one row of
-// a source. Every epoch would otherwise round that source's share the same way, to no row or to one. isStreaming says
-// whether the sampling order is a streaming one, which needs no correction. Fixed draws keep their rows.
+// ShareAcrossEpochs corrects the mixtures that s draws from anew in each epoch, if rounding a source's share to whole
+// rows changes it by more than 1%. Every epoch would otherwise round that share the same way, such as from 1.5 rows to 1.
+// isStreaming says whether the sampling order is a streaming one, which needs no correction. Fixed draws keep their rows.
 func (s *Set) ShareAcrossEpochs(isStreaming bool) {
 	if !s.isWeightedOrMixed() && !s.hasStreams {
 		return
@@ -136,9 +136,14 @@ func (s *Set) ShareAcrossEpochs(isStreaming bool) {
 	if isStreaming && slices.ContainsFunc(s.OrderedSets(), func(o OrderedSet) bool { return o.Share > 0 }) {
 		return
 	}
-	if missesRareSource(s.weights, s.epochLength) {
-		s.weights, s.hasFineWeights = withoutRounds(s.weights), true
+	samples, isMissed := smallestMissedShare(s.weights, s.epochLength)
+	if !isMissed {
+		return
 	}
+	if samples >= 1 { // v0.13.0 corrected only shares below one row
+		s.roundedWeights = s.weights
+	}
+	s.weights, s.hasFineWeights = withoutRounds(s.weights), true
 }
 
 // rebuildMixture mixes the sources of s again after they have been packed or bucketed; grouped holds the new sources.

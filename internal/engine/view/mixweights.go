@@ -78,22 +78,23 @@ func fineWeights(shares []float64) []int {
 	return weights
 }
 
-// missesRareSource reports whether a source's share is less than one of an epoch's length samples, and the sampler
-// misses that share by more than 1%.
-func missesRareSource(weights []int, length int) bool {
+// smallestMissedShare returns the smallest number of samples per epoch that a source is owed, among the sources whose
+// share the sampler misses by more than 1%. isMissed is false if there is no such source.
+func smallestMissedShare(weights []int, length int) (samples float64, isMissed bool) {
 	weights = slices.DeleteFunc(slices.Clone(weights), func(weight int) bool { return weight == 0 })
 	mix, err := ordering.NewMix(length, weights)
 	if err != nil || !mix.HasRounds() { // building the order reports the error
-		return false
+		return 0, false
 	}
 	sum := float64(intmath.Sum(weights))
+	samples = math.Inf(1)
 	for i, weight := range weights {
 		want := float64(weight) * float64(length) / sum
-		if want < 1 && math.Abs(float64(mix.SamplesPerEpoch(i))-want) > want/100 {
-			return true
+		if math.Abs(float64(mix.SamplesPerEpoch(i))-want) > want/100 {
+			samples, isMissed = min(samples, want), true
 		}
 	}
-	return false
+	return samples, isMissed
 }
 
 // withoutRounds returns weights with almost the same ratios, whose sum exceeds ordering.MaxRoundWeights even after

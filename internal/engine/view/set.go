@@ -53,6 +53,7 @@ type Set struct {
 	shares          []float64 // the fraction of samples drawn from each child
 	weights         []int     // the shares as whole numbers
 	hasFineWeights  bool      // see mixtureWeights and ShareAcrossEpochs
+	roundedWeights  []int     // the weights that v0.13.0 used, if ShareAcrossEpochs has replaced them; see migrate.go
 	names           []string  // the name of each child, or nil
 	requestedLength int       // the epoch length that was passed to Mix, which may be 0
 
