@@ -135,6 +135,10 @@ func (r Rows) SetInputs(inputs []int) { r.input.SetInputs(inputs) }
 // rows again, so a trial must not affect a stateful transform.
 func (r Rows) IsTrial() bool { return r.input.IsTrial }
 
+// LateValues returns each row's values in the columns that the stream's first rows lack. It may return nil if there are
+// none. Only a Streaming.Foreign transform receives such values.
+func (r Rows) LateValues() [][]storage.LateValue { return r.input.Late }
+
 // LeaveOut reports a column of arrays that the transform has omitted from its result because Pack would not
 // pack it. The pipeline can then warn that the column is missing.
 func (r Rows) LeaveOut(column string) { r.input.OmitColumn(column) }

@@ -49,7 +49,7 @@ type StreamFile struct {
 // Later rows that differ from the head are handled as follows:
 //
 //   - Numbers are converted to the column's type if no value changes. With Options.Whole, values keep their own types.
-//   - A column that is not in the head is skipped, with a warning.
+//   - A column that is not in the head is skipped with a warning, unless [Stream.KeepLateColumns] applies.
 //   - With Options.Nulls, a column that is missing from a later file is null in that file, with a warning.
 //   - Other differences are errors, unless [Stream.OmitOddColumns] applies. Differences in columns listed in
 //     Options.Columns are always errors.
@@ -195,6 +195,10 @@ func (s *Stream) ByClass() bool { return s.byClass }
 // It has no effect with Options.Columns or Options.Whole.
 func (s *Stream) OmitOddColumns() { s.inner.OmitOddColumns() }
 
+// KeepLateColumns makes windows report the columns that first appear after the head in Window.Late. Call it before
+// Scan. It has no effect without Options.Whole.
+func (s *Stream) KeepLateColumns() { s.inner.KeepLateColumns() }
+
 // Need makes it an error for the column to first appear after the head. By default, such a column is skipped
 // with a warning. With unlessZero, it is still skipped while all its numbers are 0. Call it before Scan.
 func (s *Stream) Need(column string, unlessZero bool) { s.inner.RequireColumn(column, unlessZero) }
@@ -254,7 +258,7 @@ func (s *Scanner) next() (*Window, error) {
 	if err != nil {
 		return nil, err
 	}
-	window := &Window{Table: s.stream.newWindowTable(w), Size: w.Size, Gaps: w.Gaps, Omitted: w.Omitted}
+	window := &Window{Table: s.stream.newWindowTable(w), Size: w.Size, Gaps: w.Gaps, Omitted: w.Omitted, Late: w.Late}
 	for _, span := range w.Spans {
 		window.Spans = append(window.Spans, Span(span))
 	}
@@ -280,7 +284,12 @@ type Window struct {
 	// Omitted is non-nil if [Stream.OmitOddColumns] dropped a column from this window. A program that requires
 	// the column should report this error.
 	Omitted error
+	// Late maps a row to its values in the columns that the head lacks. See [Stream.KeepLateColumns].
+	Late map[int][]LateValue
 }
+
+// LateValue is one row's value in a column that is missing from the head of a stream.
+type LateValue = scan.LateValue
 
 // Span is a range of consecutive rows in one file.
 type Span struct {

@@ -40,6 +40,9 @@ func (s *Stream) readInput(ctx context.Context, w *shuffleWindow, rows []int) (*
 	input := &TransformBatch{Batch: b, stream: s, origins: make([]rowOrigin, len(b.Samples))}
 	for i, row := range b.Samples {
 		input.origins[i] = w.originOf(row)
+		if len(w.Late) > 0 {
+			input.Late = append(input.Late, w.Late[row])
+		}
 		b.Samples[i] = input.origins[i].sampleID()
 	}
 	return input, nil

@@ -97,6 +97,9 @@ func (s *Stream) setFiles(files *storage.Stream) {
 		// The transform may not need a column that is inconsistent between files, so omit it rather than fail.
 		files.OmitOddColumns()
 	}
+	if s.Foreign { // such a transform receives individual rows, whose keys may differ
+		files.KeepLateColumns()
+	}
 }
 
 // Pack enables packing of the stream's documents into fixed-length rows. It must be called before InferColumns.

@@ -13,6 +13,7 @@ import (
 	"github.com/shardfeed/shardfeed/internal/base/fault"
 	"github.com/shardfeed/shardfeed/internal/engine/document"
 	"github.com/shardfeed/shardfeed/internal/rows/partial"
+	"github.com/shardfeed/shardfeed/internal/storage"
 )
 
 // This file calls the user's transform and validates its output. The input rows come from a shuffle window. The
@@ -23,6 +24,9 @@ type TransformBatch struct {
 	*batch.Batch
 	// IsTrial indicates that the call serves only to discover the output columns. Later calls get the same rows again.
 	IsTrial bool
+	// Late contains each row's values in the columns that the stream's first rows lack. It is nil if the shuffle window
+	// has none, or if the transform is not foreign.
+	Late [][]storage.LateValue
 
 	stream         *Stream
 	origins        []rowOrigin // the file, row number and seed of each row

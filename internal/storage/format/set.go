@@ -79,6 +79,10 @@ type Mode struct {
 	// StaysJSON, if not nil, reports whether an object member is kept as JSON text regardless of its values. Streams
 	// use it instead of a Plan.
 	StaysJSON func(column string) bool
+
+	// IsLate, if not nil, reports whether a stream uses a column although its first rows lack it. Part.Typed has no type
+	// for such a column, so the format must infer one from the rows that it has read so far.
+	IsLate func(column string) bool
 }
 
 // EachFile returns an implementation of Format.Open that calls open concurrently for each file. open may return any

@@ -34,6 +34,7 @@ type streamSchema struct {
 	exact            bool        // see Config.Exact
 	allowsMixedTypes bool        // whether one column may mix value types, as in JSON
 	omitMismatched   atomic.Bool // set by Stream.OmitOddColumns
+	keepLate         atomic.Bool // set by Stream.KeepLateColumns
 	needed           sync.Map    // maps the columns passed to Stream.RequireColumn to its unlessZero
 	warn             func(string)
 	ignoredWarnings  once.Keys // deduplicates warnings about ignored or retyped columns
@@ -82,7 +83,7 @@ func (h *streamSchema) alignColumns(b *block) ([]format.Column, error) {
 		}
 		i, known := h.indexByName[c.Name]
 		if !known {
-			if err := h.checkNewColumn(c, *b, mayDiffer); err != nil {
+			if err := h.checkNewColumn(c, b, mayDiffer); err != nil {
 				return nil, err
 			}
 			continue
@@ -158,22 +159,29 @@ func hasOnlyZeros(c format.Column) bool {
 	return c.Kind == ipcfile.Number && c.Fault == "" && !slices.ContainsFunc(c.Data, func(b byte) bool { return b != 0 })
 }
 
-// checkNewColumn handles a column that is not in the stream's schema. If mayDiffer is true, the column is ignored
-// with a warning, because an unused column must not abort a long run. With Options.Whole, so is a JSON key that only
-// some rows have. Otherwise it returns an error.
-func (h *streamSchema) checkNewColumn(c format.Column, b block, mayDiffer bool) error {
+// checkNewColumn handles a column that is not in the stream's schema. After Stream.KeepLateColumns, it adds the column
+// to b.lateColumns. Otherwise, if mayDiffer is true, the column is ignored with a warning, because an unused column must
+// not abort a long run. With Options.Whole, so is a JSON key that only some rows have. Any other column is an error.
+func (h *streamSchema) checkNewColumn(c format.Column, b *block, mayDiffer bool) error {
+	if !h.wanted.Has(c.Name) {
+		return nil
+	}
+	allowsOptionalKeys := h.whole && h.allowsMixedTypes && !h.exact
+	isMissingInSomeRows := func() bool { return b.row > 0 || slices.Contains(c.Null, true) }
+	isAllowed := mayDiffer || allowsOptionalKeys && isMissingInSomeRows()
+	if isAllowed && h.keepLate.Load() {
+		h.addLateColumn(b, c)
+		return nil
+	}
 	isKey := h.exact && c.Name != "" // a shards.Table would include this key, even if it is always null
-	isIgnorable := c.Kind == "" && c.Fault == "" && !isKey
-	if !h.wanted.Has(c.Name) || isIgnorable {
+	if c.Kind == "" && c.Fault == "" && !isKey {
 		return nil
 	}
 	if unlessZero, isNeeded := h.needed.Load(c.Name); isNeeded && !(unlessZero.(bool) && hasOnlyZeros(c)) {
 		return fault.Optionf("shards: %s: cannot stream column %q because it is missing from the first rows of %s; "+
 			splitAdvice+"; to skip the column, omit it from Options.Columns", b.path, c.Name, h.firstFile)
 	}
-	allowsOptionalKeys := h.whole && h.allowsMixedTypes && !h.exact
-	isMissingInSomeRows := func() bool { return b.row > 0 || slices.Contains(c.Null, true) }
-	if mayDiffer || allowsOptionalKeys && isMissingInSomeRows() {
+	if isAllowed {
 		h.ignoredWarnings.Do(c.Name, func() {
 			advice := fmt.Sprintf("specify the column type in Options.Types (%s)", h.typeNames())
 			if slices.Contains(h.readOptions.Optional, c.Name) {

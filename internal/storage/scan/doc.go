@@ -12,7 +12,7 @@
 // Open then reads the head: roughly the first MiB of the first non-empty unit (head.go). The schema is inferred from
 // the head, unless an index or Options.Types specifies it. Each later block of rows is checked against the schema,
 // and converted if the conversion is lossless (columns.go). See odd.go for the handling of files whose columns
-// differ.
+// differ, and late.go for columns that the head lacks.
 //
 // # Scanning
 //

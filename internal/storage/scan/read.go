@@ -16,8 +16,9 @@ type block struct {
 	start          int // index of the first row in the block that is not yet consumed or skipped
 	row            int // row number of the block's first row within the unit
 	path           string
-	initialColumns []string // column names in the first block decoded from the unit
-	missingColumns []string // schema columns that the file lacks; set by alignColumns
+	initialColumns []string     // column names in the first block decoded from the unit
+	missingColumns []string     // schema columns that the file lacks; set by alignColumns
+	lateColumns    []lateColumn // columns that the schema lacks; set by alignColumns
 
 	isFolder bool // whether each row is a separate file, as in an image folder
 	part     *format.Part

@@ -77,6 +77,7 @@ func Open(ctx context.Context, cfg Config) (_ *Stream, err error) {
 	s.bad = &badRows{limit: opts.SkipBad, report: opts.Skipped, warn: opts.Warn, seen: map[badRow]bool{}}
 	s.set = format.Set{Options: opts.FormatOptions(cfg.Format), Mode: format.Mode{Whole: opts.Read.WholeColumns(), Streamed: true, Exact: cfg.Exact}}
 	s.set.Refs = false // windows hold copies of their values, not references to files
+	s.set.Mode.IsLate = s.isLate
 	if opts.SkipBad > 0 {
 		s.set.Mode.Skip = s.bad.addUndecodable
 	}

@@ -20,6 +20,7 @@ type Window struct {
 	Spans   []Span
 	Gaps    bool  // whether a missing or corrupt file was skipped since the previous window
 	Omitted error // explains why columns were omitted from this window; nil if none were
+	Late    LateValues
 
 	origins []origin // source files of each span
 }
@@ -67,6 +68,7 @@ type builder struct {
 	origins    []origin
 	mismatched map[string]string // error message for each column to omit from the window
 	absent     absenceMasks
+	late       LateValues
 }
 
 // run holds consecutive rows of a window that have the same column types. Each run becomes one Arrow record batch.
@@ -94,7 +96,7 @@ func (b *builder) free() {
 	}
 	// keep only one run's buffers, which is all that most windows need
 	b.runs = slices.Delete(b.runs, min(1, len(b.runs)), len(b.runs))
-	b.origins = nil
+	b.origins, b.late = nil, nil
 	builderPool.Put(b)
 }
 
@@ -113,6 +115,7 @@ func (b *builder) add(rows []format.Column, size int64, unit int, src block) {
 	r.size += size
 	b.size += size
 	b.markAbsent(src.missingColumns, rows[0].Rows)
+	b.addLateValues(src, rows[0].Rows)
 	b.rows += rows[0].Rows
 	if n := len(b.spans); n == 0 || b.spans[n-1].File != unit {
 		b.spans = append(b.spans, Span{File: unit, Row: src.row + src.start})
@@ -146,7 +149,7 @@ func (b *builder) beginRun(types []format.Column) {
 
 // finish builds a Window from the accumulated rows.
 func (b *builder) finish(s *Stream) (*Window, error) {
-	w := &Window{Size: b.size, Spans: b.spans, origins: b.origins}
+	w := &Window{Size: b.size, Spans: b.spans, Late: b.late, origins: b.origins}
 	types, omitted := b.dropMismatched(s.schema.unifyTypes(b.runs))
 	if len(types) == 0 {
 		return nil, omitted

@@ -21,6 +21,7 @@ import numpy
 from .._base.devices import default_device_type, is_forked_from_cuda
 from .._options.images import bfloat16
 from .batch import Batch
+from .late import LateName
 from .prepadded import PaddingCheck
 from .stored import StoredList, stored_type
 
@@ -130,19 +131,20 @@ class Columns:
         return PaddingCheck()
 
     def __call__(self, rows: Sequence[Any], stack: Stack) -> Batch:
-        self._check_rows(rows)
+        late_names = self._check_rows(rows)
         batch = Batch()
         vectors = find_vectors(rows, self.pad) if self.max_length else set()
-        for name in rows[0]:
-            values = [row[name] for row in rows]
+        for name in dict.fromkeys([*rows[0], *sorted(late_names)]):
+            values = [row.get(name) for row in rows] if name in late_names else [row[name] for row in rows]
             if name in self.pad:
                 batch.update(self._pad_column(name, values))
             else:
                 batch[name] = self._stack_column(name, values, stack, None if name in vectors else self.max_length)
         return batch
 
-    def _check_rows(self, rows: Sequence[Any]) -> None:
-        """Raise an error unless all rows are dicts with the same columns, including those to pad."""
+    def _check_rows(self, rows: Sequence[Any]) -> set[str]:
+        """Check that all rows are dicts with the same columns, and return the late columns that some rows lack."""
+        differing: set[str] = set()
         for row in rows:
             if not isinstance(row, Mapping):
                 if self.pad:
@@ -155,15 +157,18 @@ class Columns:
                     "dict, or pass collate_rows to the Loader."
                 )
             if row.keys() != rows[0].keys():
-                raise ValueError(
-                    f"All rows in a batch must have the same columns, but got {list(rows[0])} and {list(row)}."
-                )
+                differing |= row.keys() ^ rows[0].keys()
+                if any(type(name) is not LateName for name in differing):
+                    raise ValueError(
+                        f"All rows in a batch must have the same columns, but got {list(rows[0])} and {list(row)}."
+                    )
         for name in self.pad:
             if name not in rows[0]:
                 raise ValueError(
                     f"The pad option names column {name!r}, but the rows have no such column. Available columns: "
                     f"{list(rows[0])}."
                 )
+        return differing
 
     def _stack_column(self, name: str, values: list[Any], stack: Stack, max_length: int | None) -> object:
         """Stack the values of an unpadded column, or return a list if they cannot be stacked."""

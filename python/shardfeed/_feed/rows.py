@@ -21,6 +21,7 @@ from collections.abc import Callable, Iterator, Sequence
 from decimal import Decimal
 from typing import Any, NamedTuple, NoReturn
 
+from .._batches.late import LateName, UnreadableValue
 from .._batches.stored import StoredList
 from .._options import images as image_options
 from . import lazy_images, originals, row_values, stored_times
@@ -257,6 +258,8 @@ class _EncodedImageUnpickler(_Unpickler):
 
 _OBJECTS: dict[str, Callable[..., Any]] = {
     "error": row_values.raise_error,
+    "late name": LateName,
+    "unreadable": UnreadableValue,
     "pixels": lazy_images.ordinary,
     "array": image_options.array,
     "file": row_values.image_from_file,

@@ -339,8 +339,12 @@ def test_column_missing_from_first_file_is_reported(source, tmp_path, suffix, tr
         else:
             pq.write_table(pa.Table.from_pylist(list(rows.values())), path)
     both = str(tmp_path / f"*.{suffix}")
-    with pytest.raises(Exception, match=f"{TYPES}.*separate streams, and mix the streams"):
-        read_batches(mix([Stream(both, transform, lanes=1).pack(32), source("json stream", chats).pack(32)], [1, 1]))
+    mixture = mix([Stream(both, transform, lanes=1).pack(32), source("json stream", chats).pack(32)], [1, 1])
+    if transform is None:
+        with pytest.raises(Exception, match=f"{TYPES}.*separate streams, and mix the streams"):
+            read_batches(mixture)
+    else:  # a transform receives the column
+        check_packed_column(mixture, {**text, **chats})
     check_packed_column(
         mix([Stream(str(path), transform, lanes=1).pack(32) for path in paths], [1, 1]), {**text, **chats}
     )

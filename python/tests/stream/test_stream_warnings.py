@@ -146,8 +146,8 @@ def read_rows(data):
 
 @pytest.mark.parametrize("ending", ["jsonl", "csv", "parquet"])
 class TestMismatchedColumns:
-    def test_extra_column_is_ignored_with_warning(self, tmp_path, ending):
-        data = Stream(write_mismatched_files(tmp_path, ending, {}, {"made": 1}), lambda row: row)
+    def test_extra_column_is_ignored_with_warning_without_transform(self, tmp_path, ending):
+        data = Stream(write_mismatched_files(tmp_path, ending, {}, {"made": 1}))
         with pytest.warns(UserWarning, match=rf'1\.{ending}: column "made" is ignored'):
             assert read_rows(data) == [{"text": f"row {i}"} for i in range(8)]
 

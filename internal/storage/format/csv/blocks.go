@@ -6,6 +6,7 @@ import (
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/storage/format"
+	"github.com/shardfeed/shardfeed/internal/storage/ipcfile"
 )
 
 // blockFinisher applies the rules that concern a whole column to the decoded blocks of a file. Checking a block at once
@@ -15,12 +16,14 @@ type blockFinisher struct {
 	spelling    format.Spelling
 	faults      map[string]error
 	isTwoDigits map[string]bool // see columnType
-	isRespelled bool            // whether a hashed cell has been respelled
+	late        map[string]*lateColumn
+	isRespelled bool // whether a hashed cell has been respelled
 }
 
 func newBlockFinisher(t *rowReader, columns []columnType) *blockFinisher {
 	set := t.csv.set
 	f := &blockFinisher{hashes: set.hashes, spelling: t.notation.spelling(), faults: map[string]error{}, isTwoDigits: map[string]bool{}}
+	f.late = newLateColumns(t)
 	for i, c := range columns {
 		if c.fault != nil {
 			f.faults[t.names[i]] = c.fault
@@ -35,7 +38,7 @@ func newBlockFinisher(t *rowReader, columns []columnType) *blockFinisher {
 // finish returns the columns of a block as the caller of Part.Read receives them. It returns format.ErrType if a column
 // turns out to contain zero-padded identifiers.
 func (f *blockFinisher) finish(ctx context.Context, columns []format.Column) ([]format.Column, error) {
-	if len(f.faults)+len(f.hashes) > 0 {
+	if len(f.faults)+len(f.hashes)+len(f.late) > 0 {
 		columns = slices.Clone(columns)
 	}
 	hasHundreds := func(v int64) bool { return v >= 100 }
@@ -53,6 +56,8 @@ func (f *blockFinisher) finish(ctx context.Context, columns []format.Column) ([]
 				f.isRespelled = true
 				format.NoteCorrection(ctx, "CSV cells such as 12.0 and True now have the hash codes of 12 and true")
 			}
+		case f.late[c.Name] != nil && c.Kind == ipcfile.Text && c.Fault == "":
+			*c = f.late[c.Name].parse(*c)
 		case f.isTwoDigits[c.Name] && c.Type == batch.Int64 && slices.ContainsFunc(batch.View[int64](c.Column), hasHundreds):
 			return nil, format.ErrType
 		}

@@ -117,7 +117,8 @@ func traitsOf(steps []feature, inSequence bool) (t traits) {
 // read decodes all records of file using this schema, and passes them to write in blocks. It returns a
 // *format.TypeError if a feature does not match the schema.
 func (all features) read(ctx context.Context, file *format.File, set *format.Set, write func([]format.Column) error) error {
-	late := features{}
+	late, faults := features{}, format.ColumnErrors{}
+	write = faults.WrapWrite(write)
 	rows := format.NewRows(file.Name, func(columns []format.Column) error {
 		for i, c := range columns {
 			t := all[c.Name]
@@ -134,12 +135,20 @@ func (all features) read(ctx context.Context, file *format.File, set *format.Set
 	})
 	names := slices.Sorted(maps.Keys(all)) // features are unordered in the file
 	values := map[string]any{}
+	newFeatures := features{} // the traits so far of the features for which format.Mode.IsLate is true
 	err := eachRecord(ctx, file, math.MaxInt, func(example []byte) error {
 		clear(values)
 		err := eachFeature(example, func(name string, steps []feature, inSequence bool) (err error) {
 			t, ok := all[name]
 			switch {
 			case set.Mode.Streamed && !set.Wanted.Has(name):
+				return nil
+			case !ok && set.Mode.IsLate != nil && set.Mode.IsLate(name):
+				newFeatures[name] |= traitsOf(steps, inSequence)
+				value, err := newFeatures[name].value(steps, inSequence)
+				if err = cmp.Or(err, rows.Set(name, value)); err != nil { // the program may not use the feature
+					faults[name] = err
+				}
 				return nil
 			case set.Mode.Streamed && !ok: // the stream reports the new column
 				list, err := multiValued.value(steps, inSequence)

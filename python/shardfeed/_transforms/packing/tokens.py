@@ -16,6 +16,7 @@ from operator import itemgetter
 from numpy import ndarray
 
 from ..._base.hints import Sample
+from ..._batches.late import LateName
 from ..._feed.jobs import Column
 from .column_choice import ColumnOptions, choose_columns
 from .kept import KeptColumn, is_array, is_empty
@@ -119,7 +120,7 @@ class TokenCollector:
             )
         if not self._expected_keys:
             self._expected_keys.update(row)
-        differing_keys = self._expected_keys.symmetric_difference(row)
+        differing_keys = {key for key in self._expected_keys.symmetric_difference(row) if type(key) is not LateName}
         if differing_keys.difference(self._options.optional):
             raise ValueError(
                 f"The transform returned rows with different keys: {sorted(self._expected_keys, key=str)} and "

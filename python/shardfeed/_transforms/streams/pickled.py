@@ -15,6 +15,7 @@ from zlib import crc32
 import numpy
 
 from ..._base.hints import Array, Sample
+from ..._batches.late import LateName, UnreadableValue
 from ..._batches.memory import is_dense
 from ..._feed.jobs import Column
 from ..._workers.memory.tensor_pickling import dumps
@@ -89,6 +90,8 @@ def digest(value: Sample, depth: int = _MAX_DEPTH) -> int:
             return 0
         total = 0  # a sum doesn't depend on the order of the keys
         for key, item in value.items():
+            if type(key) is LateName:  # v0.13.0 omitted such columns, and its states must still match
+                continue
             item_digest = digest(item, depth - 1).to_bytes(4, "little")
             total += crc32(item_digest, digest(key, depth - 1))
         return total & 0xFFFFFFFF
@@ -98,6 +101,8 @@ def digest(value: Sample, depth: int = _MAX_DEPTH) -> int:
     pillow = sys.modules.get("PIL.Image")
     if pillow is not None and isinstance(value, pillow.Image):
         return _hash_shape(value.size)
+    if isinstance(value, UnreadableValue):  # the transform has selected it for its result
+        value.fail()
     return crc32(type(value).__name__.encode())
 
 

@@ -129,7 +129,7 @@ func (t *Transform) encodeJob(ctx context.Context, in engine.Rows) (head, payloa
 		file, _ := in.Origin(row)
 		return file
 	}
-	if payload, err = reader.Encode(ctx, in.Batch, t.shouldDeferJPEGs.Load() && !trial, fileOf); err != nil {
+	if payload, err = reader.Encode(ctx, in.Batch, in.LateValues(), t.shouldDeferJPEGs.Load() && !trial, fileOf); err != nil {
 		return nil, nil, err
 	}
 	job := Job{

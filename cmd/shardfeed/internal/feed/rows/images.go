@@ -12,6 +12,7 @@ import (
 	"github.com/shardfeed/shardfeed/internal/base/fault"
 	"github.com/shardfeed/shardfeed/internal/imagehooks"
 	"github.com/shardfeed/shardfeed/internal/rows/imagekind"
+	"github.com/shardfeed/shardfeed/internal/storage"
 	"github.com/shardfeed/shardfeed/internal/value"
 	"github.com/shardfeed/shardfeed/shards/images"
 )
@@ -42,8 +43,8 @@ func wouldClip(file []byte) bool {
 }
 
 // initDecoders creates the per-column image decoders, and finds the columns that may contain masks.
-func (r *Reader) initDecoders() (err error) {
-	r.decoders, err = r.cfg.Images.Decoders(r.cfg.Seed, r.Columns())
+func (r *Reader) initDecoders(columns []storage.Column) (err error) {
+	r.decoders, err = r.cfg.Images.Decoders(r.cfg.Seed, columns)
 	r.namedMasks = map[string]bool{}
 	for name, d := range r.decoders {
 		r.namedMasks[name] = d.Mode == "" && imagekind.NamesMask(name)

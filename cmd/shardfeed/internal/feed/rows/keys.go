@@ -47,6 +47,11 @@ func (e *encoder) writeEntry(k rowKey) error {
 		return nil
 	}
 	e.writeString(k.name)
+	return e.writeEntryValue(k)
+}
+
+// writeEntryValue encodes the value for key k in the current row.
+func (e *encoder) writeEntryValue(k rowKey) error {
 	if k.paths == nil {
 		if t := e.listElementType(k); t != 0 {
 			e.beginObject("list")
@@ -88,7 +93,7 @@ func (e *encoder) listElementType(k rowKey) batch.Type {
 		return 0
 	}
 	tag, body, _, _ := value.Next(e.columns[i].Row(e.rowIndex).Data) // a malformed value has no tag
-	if tag != value.Fixed || e.Columns()[i].Kind != "value" {
+	if tag != value.Fixed || !e.isLate(i) && e.Columns()[i].Kind != "value" {
 		return 0
 	}
 	for tag == value.Fixed || tag == value.List {

@@ -127,15 +127,19 @@ func (r *Reader) Prepare() error {
 	if r.Columns() == nil {
 		return nil
 	}
-	var paths map[string][]string
-	if table := r.Table(); table != nil {
-		paths = table.Paths()
-	}
 	for _, table := range r.Tables() {
 		r.changes.Spared = append(r.changes.Spared, table.Traits().SparedLists(r.cfg.MaxLength)...)
 	}
-	r.keys = groupColumnsByKey(r.Columns(), paths)
-	return cmp.Or(r.initDecoders(), r.validateFill())
+	r.keys = groupColumnsByKey(r.Columns(), r.fieldPaths())
+	return cmp.Or(r.initDecoders(r.Columns()), r.validateFill())
+}
+
+// fieldPaths returns the paths of the columns that are fields of flattened structs.
+func (r *Reader) fieldPaths() map[string][]string {
+	if table := r.Table(); table != nil {
+		return table.Paths()
+	}
+	return nil
 }
 
 // validateFill returns an error if a numeric fill value is configured for a string or binary column.
@@ -212,6 +216,7 @@ func (e *encoder) writeRows(ctx context.Context) ([]int, error) {
 	for i := range e.Columns() {
 		e.columns = append(e.columns, e.batch.Layout.At(e.batch.Slab, i))
 	}
+	e.columns = append(e.columns, e.lateColumns...)
 	n := len(e.step.Samples)
 	offsets := make([]int, 1, n+1)
 	for e.rowIndex = range n {
@@ -272,7 +277,8 @@ type encoder struct {
 	deferMode        deferMode
 	held             *heldFiles // if not nil, collects original image files instead of sending them
 	batch            *batch.Batch
-	columns          []batch.Column // the columns of batch
+	columns          []batch.Column // the columns of batch, followed by lateColumns
+	lateColumns      []batch.Column // see late.go
 	decoder          images.Decoder // image decoder for the current column
 	frames           engine.Frames  // aligns random crops across the current row's images
 	rowIndex         int            // index of the current row in batch
@@ -315,7 +321,9 @@ func (e *encoder) writeRowDict() error {
 	}
 	e.writeOp(opMark)
 	for _, k := range e.keys {
-		if err := e.writeEntry(k); err != nil {
+		if e.isLate(k.columns[0]) {
+			e.writeLateEntry(k)
+		} else if err := e.writeEntry(k); err != nil {
 			return err
 		}
 	}

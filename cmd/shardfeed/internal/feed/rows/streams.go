@@ -5,13 +5,24 @@ import (
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/rows/skipping"
+	"github.com/shardfeed/shardfeed/internal/storage"
 )
 
 // Encode encodes an existing batch, such as the input of a stream's transform, as a payload. The batch must have the
-// Reader's columns. If deferJPEGs is true, valid JPEG files may be left undecoded: see DecodeDeferredJPEG. fileOf
-// returns the name of the file that a row came from.
-func (r *Reader) Encode(ctx context.Context, rows *batch.Batch, deferJPEGs bool, fileOf func(row int) string) ([]byte, error) {
+// Reader's columns. late is nil, or contains each row's values in further columns (see late.go). If deferJPEGs is true,
+// valid JPEG files may be left undecoded: see DecodeDeferredJPEG. fileOf returns the name of the file that a row came
+// from.
+func (r *Reader) Encode(
+	ctx context.Context,
+	rows *batch.Batch,
+	late [][]storage.LateValue,
+	deferJPEGs bool,
+	fileOf func(row int) string,
+) ([]byte, error) {
 	e := encoder{Reader: r, batch: rows, step: rows.Step, epoch: rows.Epoch}
+	if err := e.addLateColumns(late); err != nil {
+		return nil, err
+	}
 	if deferJPEGs {
 		e.deferMode = deferValidated
 	}
