@@ -301,7 +301,7 @@ class Dataset(_Base):
     ) -> Dataset:
         """Pack tokenized documents into rows of `length` tokens, in the format that transformers expects.
 
-        Call the model with use_cache=False, or the documents in a row will attend to each other. The first use reads
+        shardfeed disables a transformers model's cache for packed batches, to keep documents apart. The first use reads
         the lengths of all documents, and caches a packing plan of about 8 bytes per document.
 
         The strategy "best_fit" splits only documents that are longer than a row. "concat" concatenates all documents

@@ -36,7 +36,7 @@ class Stream:
 
         web = Stream("s3://corpus/web/*.jsonl.zst", transform=tokenize).pack(4096)
         for batch in Loader(web, batch_size=8):
-            loss = model(**batch, use_cache=False).loss
+            loss = model(**batch).loss
 
     Read a Stream with shardfeed.Loader. It is not an IterableDataset, and does not work with a DataLoader. It also
     differs from the Loader's order="streaming" and "streaming:auto", which read a Dataset a few shards at a time.

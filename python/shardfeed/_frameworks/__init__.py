@@ -52,8 +52,8 @@ The wrappers
 accelerate_checkpoints.py and trainer_checkpoints.py save the state of either loader type in the frameworks'
 checkpoints. lightning_gathering.py adds the other ranks' states to Lightning and Fabric checkpoints.
 lightning_cycles.py maps Lightning's epochs to a Loader's epochs. resumes.py detects a wrong resume, and refusing.py
-stops it on all ranks. trainer.py checks Trainer's settings, and keeps packed documents apart. jax.py converts batches,
-and patches nothing.
+stops it on all ranks. trainer.py checks Trainer's settings, and packed_documents.py keeps a row's documents apart in
+transformers models. jax.py converts batches, and patches nothing.
 
 Type checking
 -------------

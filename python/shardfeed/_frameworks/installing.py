@@ -32,7 +32,7 @@ def hook_dataloaders() -> None:
 
 
 def hook_checkpoints() -> None:
-    """Apply the patches that detect checkpoint loading to each framework, either now or as soon as it is imported."""
+    """Apply the patches that cannot wait for a loader to each framework, either now or as soon as it is imported."""
     _apply_after_import(AT_IMPORT)
 
 

@@ -28,6 +28,7 @@ from . import (
     strategies,
     trainer_checkpoints,
 )
+from .packed_documents import on_model_call
 from .versions import Patch
 
 
@@ -281,7 +282,7 @@ _ACCELERATE_ADAPTS = Feature(
     category=ResumeWarning,
 )
 
-# Hugging Face Trainer
+# Hugging Face Trainer and models
 
 _TRAINER_SAVES = Feature(
     ("transformers",),
@@ -328,6 +329,13 @@ _TRAINER_EVALUATES = Feature(
             needs={"trainer:Trainer": "gather_function prediction_step"},
         ),
     ],
+)
+
+_PACKED_DOCUMENTS = Feature(
+    ("transformers",),
+    "Packed documents may attend to each other, unless you call the model with use_cache=False",
+    module="transformers.modeling_utils",
+    patches=[Patch("modeling_utils:PreTrainedModel", "__call__", "self", on_model_call, "Its cache joins documents.")],
 )
 
 # Hugging Face image processors. _deferred/processors.py intercepts these functions and each processor's preprocess
@@ -743,8 +751,8 @@ _FABRIC_CHECKS = Feature(
 _CHECKS = [_ACCELERATE_CHECKS, _LIGHTNING_CHECKS, _FABRIC_CHECKS]
 
 # These features are applied when shardfeed is imported, because a program may load a checkpoint before it creates
-# its first loader.
-AT_IMPORT = [_ACCELERATE_SAVES, _LIGHTNING_RESUMES_DATALOADER, *_CHECKS]
+# its first loader, or import transformers after it has read a batch.
+AT_IMPORT = [_ACCELERATE_SAVES, _LIGHTNING_RESUMES_DATALOADER, _PACKED_DOCUMENTS, *_CHECKS]
 FOR_LOADER = [
     _ACCELERATE_PREPARES,
     _ACCELERATE_SKIPS,
@@ -752,6 +760,7 @@ FOR_LOADER = [
     _ACCELERATE_SAVES,
     _TRAINER_SAVES,
     _TRAINER_EVALUATES,
+    _PACKED_DOCUMENTS,
     _LIGHTNING_RESUMES_LOADER,
     _LIGHTNING_GATHERS,
     _FABRIC_GATHERS,

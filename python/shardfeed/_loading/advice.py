@@ -6,7 +6,7 @@ from collections.abc import Iterator, Mapping
 from typing import Any
 
 from .._base.warning import ResumeWarning, warn
-from .._frameworks import trainer as trainers
+from .._frameworks import packed_documents, trainer as trainers
 from .._running.samplers import yields_too_many_indices
 from .reader import Reader
 from .sampler import OwnSampler
@@ -63,11 +63,10 @@ def check_skip_count(saved_batches: int, requested_batches: int) -> None:
 
 
 def check_packed_batch(reader: Reader, batch: object) -> None:
-    """Check an iteration's first batch if it is packed and for a Trainer."""
+    """If an iteration's first batch is packed, check that the model which receives it keeps its documents apart."""
     files = reader.source.files
-    trainer = trainers.calling_trainer() if files and files.groups == "pack" else None
-    if trainer is not None:
-        trainers.keep_documents_apart(trainer, batch, bool(files and files.is_end_to_end))
+    if files and files.groups == "pack":
+        packed_documents.expect_packed_batch(batch, files.is_end_to_end)
 
 
 def check_first_batch(loader: object, reader: Reader, sampler: OwnSampler | None, prepared: bool) -> bool:

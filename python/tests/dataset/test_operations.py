@@ -115,7 +115,7 @@ def test_packed_batches_match_transformers_collator(data, options):
     ]
     alone = np.average(losses, weights=[sum(label != -100 for label in row["labels"][1:]) for row in found])
     assert model(**batch, use_cache=False).loss.item() == pytest.approx(alone, rel=1e-5)
-    assert model(**batch, use_cache=True).loss.item() != pytest.approx(alone, rel=1e-5)  # as the docs warn
+    assert model(**batch, use_cache=True).loss.item() == pytest.approx(alone, rel=1e-5)
 
 
 @pytest.mark.parametrize("options", [{}, {"transform": same, "num_workers": 1}])

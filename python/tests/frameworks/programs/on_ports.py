@@ -298,7 +298,7 @@ def leak_is_judged_by_the_arguments_of_the_model():
     sizes = dict(vocab_size=8, hidden_size=8, ffn_dim=8, num_hidden_layers=1, num_attention_heads=2)
     model = transformers.OPTForCausalLM(transformers.OPTConfig(**sizes))
     loader = Loader(Dataset("documents").pack(8), 2)
-    with mock.patch("shardfeed._frameworks.trainer.is_before", return_value=True):
+    with mock.patch("shardfeed._frameworks.packed_documents.is_before", return_value=True):
         for call_model in leaking_calls:
             with pytest.raises(ValueError, match="attend to each other.*Dataset.bucket"):
                 train(loader, model, trainer_that_calls(call_model))
