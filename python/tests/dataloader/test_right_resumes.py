@@ -398,6 +398,13 @@ def test_file_list_is_compared_by_base_name(wrap):
     assert rows(loaded(shuffled(wrap(Files("moved/here"))), state)) == rows(shuffled(wrap(Files())))[8:]
 
 
+@pytest.mark.parametrize("names", [[".png", ".jpg"], ["cats/tabby", "dogs/pug", "dogs/boxer"]])
+def test_list_of_names_that_are_not_the_rows_may_be_reordered(names):
+    saved, resumed = Files(), Files()
+    saved.names, resumed.names = names, names[::-1]
+    assert rows(loaded(shuffled(resumed), save_inside_loop(shuffled(saved), 2))) == rows(shuffled(Files()))[8:]
+
+
 def test_newly_signed_urls_resume():
     def make(signature):
         return shuffled(Files("https://example.invalid/data", entry=lambda url: f"{url}?key={signature}"))

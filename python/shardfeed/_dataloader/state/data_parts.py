@@ -51,7 +51,7 @@ class _Found(NamedTuple):
     where: str  # the expression that reaches it, such as "dataset.datasets[1].paths"
     value: Any
     is_in_subset: bool
-    has_all_rows: bool = True  # False for a list of paths that does not have one entry for each row
+    has_all_rows: bool = True  # False for a list without one entry per row, which may be unrelated to the data
 
 
 def describe(dataset: UserDataset) -> dict[str, DataPart]:
@@ -87,7 +87,7 @@ def find_changes(saved: Mapping[str, DataPart], dataset: UserDataset, samples_al
     """
     for found in _find_parts(dataset):
         old = saved.get(found.where)
-        if old is not None and old.length == dataset_length(found.value):
+        if old is not None and found.has_all_rows and old.length == dataset_length(found.value):
             yield from _compare(old, found, is_read_in_full=samples_all_rows and old.length == dataset_length(dataset))
 
 
@@ -120,7 +120,7 @@ def _compare(old: DataPart, found: _Found, is_read_in_full: bool) -> Iterator[Ch
             "Sort the results of os.listdir and glob, since their order differs between machines.",
             may_be_new_data and is_read_in_full,  # otherwise a different part of the list is now held out
         )
-    elif found.has_all_rows:  # any other list may have nothing to do with the rows
+    else:
         yield Change(f"{changed} {found.where} has different file names. Resume with the same files.", may_be_new_data)
 
 
