@@ -185,16 +185,15 @@ def test_collate_fn_for_lists_names_collate_rows():
     assert list(Loader(data, 2, shuffle=False, collate_rows=list, num_workers=0)) == [list(data)]
 
 
-def test_collate_rows_warns_of_a_format():
+def test_collate_rows_gets_a_format():
     torch = pytest.importorskip("torch")
     data = datasets.Dataset.from_dict({"ids": [[1, 2]]}).with_format("torch")
-    with warns_once('with_format("torch")', "Subset(dataset, range(len(dataset)))"):
-        assert list(Loader(data, collate_rows=list, num_workers=0)) == [[{"ids": [1, 2]}]]
     with does_not_warn():
+        [[direct]] = Loader(data, collate_rows=list, num_workers=0)
         [[row]] = Loader(torch.utils.data.Subset(data, range(len(data))), collate_rows=list, num_workers=0)
         Loader(data.with_format(None), collate_rows=list)
         Loader(data, pad={"ids": 0})
-    assert torch.equal(row["ids"], data[0]["ids"])
+    assert torch.equal(row["ids"], data[0]["ids"]) and torch.equal(direct["ids"], data[0]["ids"])
 
 
 @pytest.mark.parametrize("in_list", [False, True])

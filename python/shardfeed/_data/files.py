@@ -34,6 +34,7 @@ class Files:
     # Whether this is a selection from a Hugging Face dataset. A state that was saved over a copy of the selected rows
     # does not mention the selection.
     was_copied = False
+    has_format = False  # Whether these are the files of a Hugging Face dataset with a format, which reading ignores.
     timeout = 0.0  # In seconds. 0 disables the timeout.
     _snapshot: str | None = None  # Identifies the files found on first open: see Go's storage.Options.Snapshot.
 
@@ -45,6 +46,7 @@ class Files:
         if type(data).__module__ == "datasets.arrow_dataset":
             from .huggingface import files_of  # imports pyarrow
 
+            self.has_format = data._format_type is not None
             data, columns = files_of(data, self.options.get("columns", ()), bool(options.get("matrices")))
             if columns:
                 self.options["columns"] = columns
@@ -85,6 +87,7 @@ class Files:
         other = Files(self.path, apply_overrides(self.options, options), self.folder)
         other._snapshot = self._snapshot
         other.timeout = self.timeout
+        other.has_format = self.has_format
         other.warned = self.warned
         return other
 

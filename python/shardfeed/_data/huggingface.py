@@ -56,12 +56,6 @@ def formatted(dataset: Any) -> Any:
 def warn_of_other_rows(dataset: Any, columns: Optional[Sequence[str]]) -> None:
     """Warn if collate_rows gets other values than dataset[i] gives."""
     cure = "To get the same rows as dataset[i], use shardfeed.DataLoader, or pass torch.utils.data.Subset(dataset, range(len(dataset))) to the Loader"
-    if dataset._format_type is not None:
-        warn(
-            "Your collate_rows function receives plain Python values, because Loader ignores "
-            f'with_format("{dataset._format_type}") on a Hugging Face dataset. {cure}. If plain values are what you '
-            "want, call with_format(None) to silence this warning."
-        )
     for name, feature in formatted(dataset).features.items():
         kind = _undecoded(feature)
         if kind and (columns is None or name in columns):

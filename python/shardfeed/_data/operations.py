@@ -294,7 +294,7 @@ def encode_classes(values: object) -> Any:
     return numbers
 
 
-def describe(data: object, options: Mapping[str, object], copy_selection: bool = False) -> Files:
+def describe(data: Any, options: Mapping[str, object], copy_selection: bool = False) -> Files:
     """Return the dataset description (a Files or an Operation) for a path or a Hugging Face dataset.
 
     Where possible, a filtered or shuffled Hugging Face dataset becomes a select operation on its original files.
@@ -308,7 +308,7 @@ def describe(data: object, options: Mapping[str, object], copy_selection: bool =
     if found is None:
         return Files(data, options)
     whole, rows = found
-    parts = [Files(part, options) for part in whole]
+    parts = [Files(part.with_format(data._format_type), options) for part in whole]
     files = Operation("select", parts if len(parts) == 1 else [Operation("concat", parts)], Integers=rows)
     files.was_copied = True
     return files

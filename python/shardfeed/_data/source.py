@@ -52,6 +52,7 @@ class Source:
 
     _of_path = False  # Whether the user passed a path instead of a dataset object.
     native_columns: Sequence[str] = ()  # The image columns whose transforms may run in Go, with native=True.
+    is_formatted = False  # Whether data is a Hugging Face dataset that is read by index only to keep its format.
     has_images = False  # Whether the files have an image column.
 
     def __init__(
@@ -90,6 +91,7 @@ class Source:
         self._batched = batched
         self._tensors = tensors
         self.join: Any = collate.like_torch if tensors else collate.like_torch_in_numpy
+        has_user_function = transform is not None or collate_rows is not None
         if isinstance(data, Stream):
             if not batched:
                 raise ValueError(
@@ -104,6 +106,8 @@ class Source:
                 "batch_size=None is not supported when reading files. To read one row at a time, iterate over "
                 "shardfeed.Dataset(path), or use batch_size=1."
             )
+        elif has_user_function and _can_read_formatted_rows(data, options, order):
+            self.data, self.is_formatted = data, True
         elif is_plain(data):
             self.files = data._files.changed(**given)
         else:
@@ -122,8 +126,14 @@ class Source:
             )
         options = self.files.options if self.files else options
         self.skip_bad = int(options.get("skip_bad", 0))
-        has_user_function = transform is not None or self.collator is not None
         self.has_code = self.files is None or has_user_function or self.has_transformed_rows
+        leaves = self.files.leaves() if self.files and self.files.groups != "pack" else []
+        if has_user_function and any(leaf.has_format for leaf in leaves):
+            raise ValueError(
+                "Your transform or collate_rows function would receive plain Python values, because with_format does "
+                "not apply when a Hugging Face dataset is read from its files. Call with_format(None) to accept that. "
+                "To keep the format, pass the dataset directly to the Loader, without options for files."
+            )
         self._configure_padding(options, tensors)
 
     def _configure_padding(self, options: Mapping[str, Any], tensors: bool) -> None:
@@ -142,7 +152,7 @@ class Source:
             raise ValueError(
                 'pad_multiple requires at least one padded column. Specify a padding value, as in pad={"input_ids": 0}.'
             )
-        elif uses_default_collate and (self.files or "pad" in options):
+        elif uses_default_collate and (self.collates_batches or "pad" in options):
             self.join = collate.Columns(options.get("pad", {}), options.get("max_length"), {}, tensors, multiple)
             if self.files:
                 # join pads and truncates after the transform, so the reader process must not do it before.
@@ -152,6 +162,11 @@ class Source:
     def uses_reader_process(self) -> bool:
         """Whether the rows come from the reader process."""
         return self.files is not None or hasattr(self.data, "_is_held")
+
+    @property
+    def collates_batches(self) -> bool:
+        """Whether collate_fn receives a finished batch instead of a list of rows."""
+        return self.files is not None or self.is_formatted
 
     @property
     def is_stream(self) -> bool:
@@ -211,7 +226,7 @@ class Source:
 
         Return self if the function is unchanged, or if the data is read from files.
         """
-        if self.files or collate_fn is self._collate_fn:
+        if self.collates_batches or collate_fn is self._collate_fn:
             return self
         other = copy(self)
         other._collate_fn = collate_fn
@@ -337,6 +352,13 @@ def _is_list_of_paths(data: Any) -> bool:
 def _is_list_of_data_files(data: Any) -> bool:
     """Report whether data is a list whose first item is the path of an existing data file, such as a CSV."""
     return _is_list_of_paths(data) and bool(_DATA_FILE_SUFFIX.search(str(data[0]).lower())) and os.path.isfile(data[0])
+
+
+def _can_read_formatted_rows(data: Any, options: Mapping[str, object], order: str) -> bool:
+    """Report whether data is a Hugging Face dataset with a format, and no option needs its files."""
+    has_format = type(data).__module__ == "datasets.arrow_dataset" and data._format_type is not None
+    has_file_options = bool(options.keys() - {"skip_bad", "pad", "pad_multiple", "max_length"})
+    return has_format and not has_file_options and order in ("", "shuffled", "torch")
 
 
 def _is_map_style(data: Any) -> bool:

@@ -307,7 +307,7 @@ class Loader:
         try:
             self._locate()
         except ValueError as error:
-            if collate_fn is not None and source.files:
+            if collate_fn is not None and source.collates_batches:
                 arguments.advise_collate_rows(error)
             raise
         source.opened(self._reader.table)
@@ -584,7 +584,7 @@ class Loader:
         else:
             reader.record_waits_in(self._times)
             batches = reader.batches(epoch, skip, reads_ahead) if steps is None else reader.read_batches(steps)
-        return agreement.compare_with_ranks(batches, self._sharding_check()), lookahead.next_is_ready
+        return agreement.compare_with_ranks(batches, reader, self._sharding_check()), lookahead.next_is_ready
 
     def _sharding_check(self) -> Any:
         """Return a check that the custom sampler divides the rows among the ranks, or None if none is needed."""
@@ -599,7 +599,7 @@ class Loader:
 
     def _batch_finisher(self) -> Optional[Callable[[Any], Any]]:
         """Return a function that does what is left to do to a batch in the loop's thread, or None if nothing is."""
-        collate = self.collate_fn if self._reader.source.files else None
+        collate = self.collate_fn if self._reader.source.collates_batches else None
         if collate is not None and self._reader.request.get("DropBad"):
             collate = partial(iteration.collate_unless_empty, collate)
         if collate is None and self._device_after_collate is None:
@@ -850,7 +850,7 @@ class Loader:
         self._prepared = True
         if device is None or self._device is not None or not self._tensors:
             return
-        if self._reader.source.files and self.collate_fn is not None:  # which may need the CPU
+        if self._reader.source.collates_batches and self.collate_fn is not None:  # which may need the CPU
             self._device_after_collate = device
         else:
             self._mover = mover(device)

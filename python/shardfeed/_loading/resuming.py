@@ -54,6 +54,8 @@ def _resume_builtin_sampler(saved: State, reader: Reader) -> tuple[int, int]:
     # saved over a copy of the rows selected from a Hugging Face dataset has no description, so append the current one.
     if files and files.was_copied and not reader.parse_order(saved["order"]).data:
         saved["order"] = f"{saved['order']}{reader.parse_order(reader.table['order']).data}"
+    if reader.source.is_formatted:  # v0.13.0 read such a dataset from its files, and described the selection
+        saved["order"] = saved["order"].removesuffix(reader.parse_order(saved["order"]).data)
     cursor = {  # Go's form of a state
         "global": saved["global_batch"],
         "step": saved["batch"],
