@@ -2,10 +2,10 @@
 
 Each rank computes its share of an epoch by itself. If the ranks disagree, the shares overlap, and some rows are in none
 of them. So the first rank to iterate publishes its settings in the process group's key-value store, and the others
-compare theirs with those. No rank waits.
+compare theirs with those. This never waits.
 
 Some Loaders exist on one rank only, so the ranks cannot simply number theirs. A Loader is instead identified by the
-lines that created it, and by how many Loaders those lines had created before.
+lines that created it, and by how many Loaders those lines had created before. _confirm_seed covers differing lines.
 
 A custom sampler divides the rows by itself, so there the ranks compare their first batches: see ShardingCheck.
 """
@@ -18,6 +18,7 @@ from collections import Counter
 from collections.abc import Generator
 from contextlib import closing
 from hashlib import blake2b
+from itertools import islice
 from typing import Any
 
 from .._base.call_stack import calling_lines
@@ -33,6 +34,8 @@ from .sampler import OwnSampler
 _Batches = Generator[tuple[Step, Any]]
 
 _CALLERS = 4  # enough to see past a program's helper functions; the outermost frames depend on how a rank was started
+_EARLY_BATCHES = 100  # more than a rank can read before its first optimizer step, which waits for rank 0
+_WAIT_SECONDS = 10  # for rank 0, which may first read another Loader by itself
 _OWN_DATA = "If each rank should read all rows of its own data, pass rank=0, world_size=1."
 
 _created = Counter[str]()
@@ -63,7 +66,28 @@ def check(key: str, reader: Reader) -> None:
     }
     attempt = os.environ.get("TORCHELASTIC_RESTART_COUNT", "0")  # torchrun's store outlives the ranks
     other = set_if_absent(f"loader/{attempt}/{world_size}/{key}", own) or own
-    if other["rank"] != rank and (problem := _difference(own, other, reader)):
+    if other["rank"] != rank:
+        _compare(own, other, reader)
+    data_key = f"data/{attempt}/{world_size}/{own['order']}"
+    if rank == 0:
+        set_if_absent(data_key, own)
+        set_if_absent(f"{data_key}/{own['seed']}", True)
+    elif is_shuffled and other["rank"] != 0:
+        reader.unconfirmed_seed = data_key, own
+
+
+def _confirm_seed(batches: _Batches, reader: Reader, data_key: str, own: dict[str, Any]) -> _Batches:
+    """Yield `batches`. After the early ones, raise ValueError if rank 0 reads the same data only with other seeds."""
+    with closing(batches):
+        yield from islice(batches, _EARLY_BATCHES)
+        if set_if_absent(f"{data_key}/{own['seed']}", False, _WAIT_SECONDS) is False:
+            _compare(own, set_if_absent(data_key, own) or own, reader)
+        reader.unconfirmed_seed = None
+        yield from batches
+
+
+def _compare(own: dict[str, Any], other: dict[str, Any], reader: Reader) -> None:
+    if problem := _difference(own, other, reader):
         raise ValueError(f"The ranks cannot divide the Loader's rows without repeating and missing some. {problem}")
 
 
@@ -109,8 +133,8 @@ def sharding_check(reader: Reader, sampler: OwnSampler, times: Times, is_numbere
     return ShardingCheck(reader.source.dataset, reader.table["rows"], place, times, is_numbered)
 
 
-def compare_with_ranks(batches: _Batches, sharding: ShardingCheck | None) -> _Batches:
-    """Pass the first of `batches` to `sharding` as they are read."""
+def compare_with_ranks(batches: _Batches, reader: Reader, sharding: ShardingCheck | None) -> _Batches:
+    """Pass the first of `batches` to `sharding` as they are read, or confirm the seed if `check` could not."""
 
     def compared(sharding: ShardingCheck) -> _Batches:
         with closing(batches):
@@ -119,4 +143,6 @@ def compare_with_ranks(batches: _Batches, sharding: ShardingCheck | None) -> _Ba
                 yield step, batch
                 del batch  # lets the batch buffer be reused
 
+    if reader.unconfirmed_seed is not None:
+        return _confirm_seed(batches, reader, *reader.unconfirmed_seed)
     return batches if sharding is None or sharding.is_done else compared(sharding)

@@ -75,7 +75,8 @@ def batches(parts: LoaderParts, start: int, count: int | None) -> ClosableIterat
                 raw = _chain_epochs(reader.batches, epoch_length, start, count)
             else:
                 raw = runner.batches(reader, 0, _chain_epochs(reader.steps, epoch_length, start, count), times)
-        return _move_and_collate(parts, compare_with_ranks(raw, sharding), changes, (runner or reader).has_batch)
+        raw = compare_with_ranks(raw, reader, sharding)
+        return _move_and_collate(parts, raw, changes, (runner or reader).has_batch)
 
     ready = changes.follow(read, start, count)
     return NumberedBatchIterator(

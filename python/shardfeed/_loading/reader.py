@@ -66,6 +66,7 @@ class Reader:
     # The entries of `table` that differ in an epoch that finishes on the old files: see Go's feed.EpochTable.
     _old_files: dict[str, Any] | None = None
     initial_order = ""  # table["order"] before any state was loaded
+    unconfirmed_seed: tuple[str, dict[str, Any]] | None = None  # the arguments for agreement._confirm_seed
     _epoch_limit: str | None = None  # the result of _find_epoch_limit, or None before the first iteration
     _only_epoch: int | None = None  # the epoch that the run is limited to: see enter_epoch
     _resumed_batches = 0  # the batches of that epoch that a loaded state has read

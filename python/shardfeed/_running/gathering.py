@@ -67,13 +67,15 @@ def gather[T](value: T, group: Any = None, timeout: float = 0) -> dict[int, T]:
             store.compare_set("round", str(round_number), str(round_number + 1))
 
 
-def set_if_absent(key: str, value: object) -> Any:
-    """Store a JSON value under key unless some rank already has, and return the stored value. This never waits.
+def set_if_absent(key: str, value: object, wait: float = 0) -> Any:
+    """Store a JSON value under key unless another rank does so within `wait` seconds, and return the stored value.
 
     Return None if there is no process group with a working store.
     """
     with suppress(KeyError, AttributeError, RuntimeError, ValueError):  # the store is private, and may have shut down
         store = sys.modules["torch.distributed"].distributed_c10d._get_default_store()
+        if wait:
+            _wait_for_key(store, f"shardfeed/{key}", wait)
         return json.loads(store.compare_set(f"shardfeed/{key}", "", json.dumps(value)))
     return None
 

@@ -2,7 +2,9 @@
 
 import json
 import warnings
+from functools import partial
 from pathlib import Path
+from unittest import mock
 
 import numpy
 import torch
@@ -131,6 +133,23 @@ def check_loader_settings(rank):
     assert (sorted(first), sorted(second), report) == (list(range(24)), list(range(32)), "")
 
 
+def check_loaders_from_different_lines(rank):
+    def create(rows, seed):
+        if rank == 0:
+            return Loader(range(rows), 4, seed=seed)
+        return Loader(range(rows), 4, seed=seed)
+
+    with mock.patch("shardfeed._loading.agreement._WAIT_SECONDS", 2):
+        assert "Pass the same seed on all ranks" in on_both_ranks(lambda: create(40, seed=rank))[2]
+        assert "Pass the same seed on all ranks" in on_both_ranks(lambda: create(48, rank).batches(0, 200))[2]
+
+    if rank == 0:  # it first reads the same data by itself, while the other rank goes ahead
+        assert len(list(Loader(range(56), 4, seed=9))) == 7
+    for seed in 1, 2:
+        first, second, report = on_both_ranks(partial(create, 56, seed))
+        assert sorted(first + second) == list(range(56)) and not report, report
+
+
 def check(rank, world):
     if not dist.is_initialized():
         dist.init_process_group("gloo")
@@ -138,6 +157,7 @@ def check(rank, world):
         check_numbered_batches(cls, rank)
     check_custom_sampler_in_ordinary_loop()
     check_loader_settings(rank)
+    check_loaders_from_different_lines(rank)
 
 
 fork_ranks(check, 2)
