@@ -38,12 +38,13 @@ def on_model_call(original: Function, model: Any, /, *args: object, **keywords: 
 
     This also applies to the models nested in it, such as its decoder, so it works if PEFT calls forward directly.
     """
-    config = model.config.get_text_config()
+    config: Any = getattr(model, "config", None)
+    is_text_model = hasattr(config, "vocab_size")  # a vision tower may receive the text's boundaries too
     names = list(inspect.signature(type(model).forward).parameters)[1:] if len(args) > 1 else ["input_ids"]
     arguments = {name: value for name, value in (*zip(names, args), *keywords.items()) if value is not None}
-    if _latest.shapes and config.model_type not in _latest.checked_types:
+    if _latest.shapes and is_text_model and config.model_type not in _latest.checked_types:
         _report_leak(config, arguments)
-    creates_cache = arguments.get("use_cache", getattr(config, "use_cache", False)) and not _has_cache(arguments)
+    creates_cache = arguments.get("use_cache", getattr(config, "use_cache", True)) and not _has_cache(arguments)
     if creates_cache and _is_packed(arguments):
         if "use_cache" in list(inspect.signature(type(model).forward).parameters)[1 + len(args) :]:
             keywords["use_cache"] = False
@@ -78,7 +79,7 @@ def _report_leak(config: Any, arguments: Mapping[str, Any]) -> None:
         if is_other_input or not _attention_leak_advice(config, _latest.shapes):
             return
         # A program that shifts the labels itself omits one token. With any other shape, it may have split the rows.
-        *_, rows, length = [1, 1, *_latest.shapes["position_ids"].shape]  # a collate_fn may return fewer dimensions
+        *_, rows, length = [1, 1] + list(_latest.shapes["position_ids"].shape)  # a collate_fn may drop a dimension
         shape = getattr(arguments.get("input_ids", arguments.get("inputs_embeds")), "shape", ())[:2]
         is_certain = shape in [(rows, length), (rows, length - 1)]
     if is_certain and not _latest.allows_leaks:
@@ -92,18 +93,16 @@ def _report_leak(config: Any, arguments: Mapping[str, Any]) -> None:
 
 
 def _attention_leak_advice(config: Any, batch: Mapping[str, object]) -> str:
-    """Return advice on preventing attention across packed documents, or "" if no problem is detected.
-
-    `config` is the model's text config, and `batch` contains its arguments.
-    """
+    """Return advice on keeping documents apart in a model with the arguments `batch`, or "" if none is needed."""
     kind = config.model_type
     if _RECURRENT_LAYERS.intersection(getattr(config, "layer_types", None) or ()) and "seq_idx" not in batch:
         return (
             f"Model type {kind} has recurrent or convolutional layers, so use pack(..., flatten=True) and install the "
             "model's kernels."
         )
-    has_own_mask = len(getattr(batch.get("attention_mask"), "shape", ())) > 2  # a mask for each pair of tokens
-    if has_own_mask or "flash" in str(getattr(config, "_attn_implementation", "")):  # flash uses cu_seq_lens_q
+    has_own_mask = "attention_mask" in batch and len(getattr(batch["attention_mask"], "shape", ())) != 2
+    # A mask for each pair of tokens marks the boundaries itself, and flash attention takes them from cu_seq_lens_q.
+    if has_own_mask or "flash" in str(getattr(config, "_attn_implementation", "")):
         return ""
     if getattr(batch.get("position_ids"), "shape", ())[:-2] == (3,):
         return (

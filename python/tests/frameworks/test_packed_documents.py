@@ -60,6 +60,15 @@ def test_packed_batch_has_the_loss_of_its_documents(batch, kind, call):
     assert model.config.to_dict() == config
 
 
+def test_model_that_passes_its_own_masks_to_its_text_model(batch):
+    torch.manual_seed(0)
+    text = dict(SIZES, intermediate_size=16, num_key_value_heads=2, head_dim=8)
+    vision = dict(hidden_size=8, intermediate_size=8, num_hidden_layers=1, num_attention_heads=2)
+    config = transformers.Gemma3Config(text_config=text, vision_config=vision)
+    model = transformers.Gemma3ForConditionalGeneration(config)
+    assert model(**batch).loss.item() == loss_without_packing(model)
+
+
 def test_positional_arguments(batch):
     model = make_model()
     loss = model(batch["input_ids"], None, batch["position_ids"], labels=batch["labels"]).loss
