@@ -2,10 +2,10 @@ package engine
 
 import (
 	"fmt"
-	"regexp"
 	"strings"
 
 	"github.com/shardfeed/shardfeed/internal/base/fault"
+	"github.com/shardfeed/shardfeed/internal/base/lazy"
 	"github.com/shardfeed/shardfeed/internal/engine/runstate"
 	"github.com/shardfeed/shardfeed/internal/engine/view"
 	"github.com/shardfeed/shardfeed/sampler"
@@ -71,13 +71,13 @@ func findRoundedOrders(c Config, set *view.Set, plan *samplingPlan) (orders roun
 }
 
 // orderChecksum matches the text that identifies the order of a dataset that is mixed with streams.
-var orderChecksum = regexp.MustCompile(`rows in the order [0-9a-f]+`)
+var orderChecksum = lazy.Regexp(`rows in the order [0-9a-f]+`)
 
 // orderNames returns the parts of the plan's cursors that identify the orders of datasets other than streams.
 func (p *samplingPlan) orderNames() []string {
 	order := p.sampler.Cursor(0, 0).Order
 	if p.stream != nil {
-		return orderChecksum.FindAllString(order, -1)
+		return orderChecksum().FindAllString(order, -1)
 	}
 	name, _, _ := strings.Cut(order, " over ")
 	return []string{name}
