@@ -76,7 +76,7 @@ batches. The workers are two batches ahead, so `given` is 2 and `drawn` is 4. Th
 
 resume_checks.py then compares the indices, the epoch length and the Dataset's structure with the saved run. A mismatch
 raises ValueError, and so do other files (data_parts.py). resume_warnings.py checks the epochs that follow, and
-first_iterator.py recognizes a peek that has consumed the state. map_resume.py handles several special cases:
+position.py recognizes a peek that has consumed the state. map_resume.py handles several special cases:
 
   - If the samplers have a state_dict, a failed replay is retried with their saved states (sampler_states.py). If the
     training loop had modified the samplers, their latest states are loaded afterwards (sampler_trial.py).

@@ -29,6 +29,7 @@ from torch.utils.data.dataloader import _BaseDataLoaderIter
 from .._base.warning import accepts_wrong_resume
 from .._random.states import keeping_cuda_states
 from .._running import ranks
+from .._running.detection import is_evaluating
 from .._workers.inspection.init_generators import Reseeding
 from . import pacing
 from .fetchers.fetching import Fetcher, new_fetcher
@@ -58,6 +59,7 @@ class BaseIterator(_BaseDataLoaderIter):
     _iteration: MapIteration | IterableIteration
     _samplers: SamplerStack
     _began_from: Record | None  # the loaded state from which this iteration began, if any
+    _is_unseeded = False  # whether the Dataset uses the program's generators as they are
     _tracks_epoch_in_state: bool  # whether only the state_dict of an IterableDataset tracks the epoch
 
     def __init__(self, position: Position) -> None:
@@ -73,6 +75,9 @@ class BaseIterator(_BaseDataLoaderIter):
         samplers = SamplerStack.of(loader)
         if position.at_load is not None:
             position.at_load.begin_iteration(samplers)
+            follows_epoch = position.current is not None and position.current.ended and not is_evaluating()
+            if follows_epoch and position.loops.has_saved and position.at_load.is_count_behind(samplers):
+                resume_warnings.refuse_count_behind(samplers.epoch())
         torchdata_state = position.pending if isinstance(position.pending, TorchdataState) else None
         if torchdata_state is not None:
             position.pending = self._convert_torchdata_state(torchdata_state, loader, samplers)
@@ -81,6 +86,9 @@ class BaseIterator(_BaseDataLoaderIter):
         self._samplers = samplers
         is_iterable = isinstance(loader.dataset, IterableDataset)
         self._tracks_epoch_in_state = is_iterable and resume_checks.tracks_epoch_in_state(loader.dataset)
+        # An evaluation may rely on the program's own seeding, which is only visible to the Dataset without workers.
+        self._is_unseeded = not loader.num_workers and is_evaluating() and not position.keeps_seeding
+        position.keeps_seeding &= self._began_from is not None
         position.finalize_record(samplers)  # completes the previous iteration's record
         if self._began_from is not None:
             was_in_torchdata_loop = torchdata_state is not None and not torchdata_state.left
@@ -179,7 +187,11 @@ class BaseIterator(_BaseDataLoaderIter):
         # skip_first_batches, which sets samplers.skip.
         is_skipping = samplers.skip > 0
         skips_delivered_batches = is_skipping and samplers.skip >= saved.given
-        may_be_empty = was_in_torchdata_loop or skips_delivered_batches
+        # So does a program that sets the finished epoch again.
+        was_epoch_set = at_load is not None and at_load.was_epoch_set
+        is_set_again = resume_warnings.is_finished_epoch_set_again(saved, samplers, was_epoch_set)
+        expects_rest = is_set_again and not self._position.is_in_framework
+        may_be_empty = was_in_torchdata_loop or skips_delivered_batches or expects_rest
         with keeping_cuda_states():
             if may_be_empty or self._position.history.needs_replay(saved, record, samplers):
                 has_resumed = self._resume(loader, samplers, saved, record, may_be_empty)
@@ -188,7 +200,6 @@ class BaseIterator(_BaseDataLoaderIter):
                 make_dummy_iter_calls(samplers, self._position, saved, record)
                 has_resumed = False
         if not has_resumed:
-            was_epoch_set = at_load is not None and at_load.was_epoch_set
             resume_warnings.check_next_epoch(saved, samplers, was_epoch_set, self._position.is_in_framework)
             if not self._position.seeds.can_use_saved_rngs(saved, samplers):
                 resume_warnings.check_other_seed(saved, record, samplers, has_unrestored_rngs)
@@ -277,6 +288,7 @@ class BaseIterator(_BaseDataLoaderIter):
             base_seed=int(self._base_seed),
             shared_seed=self._shared_seed,
             passes=passes,
+            is_unseeded=self._is_unseeded,
             start=start,
             share=share_of(samplers, world_size),
             in_order=bool(getattr(loader, "in_order", True)) or loader.num_workers < 2,
@@ -292,7 +304,7 @@ class BaseIterator(_BaseDataLoaderIter):
             self._fetcher.update_allowed_rows(loader)
             return self._fetcher
         position = self._position
-        seeds_each_batch = not record.iterable and not self._torch_seeds  # whether shardfeed seeds each batch
+        seeds_each_batch = not (record.iterable or self._torch_seeds or record.is_unseeded)
         samplers = SamplerStack.of(loader)
         pacer = position.times.pacer  # decides the number of workers
         pacer.begin(pacing.pacer_settings(loader, samplers, position))
@@ -331,7 +343,7 @@ class BaseIterator(_BaseDataLoaderIter):
             watches=seeds_each_batch and position.times.batches == 0,
             native=reader_settings.native_settings(loader, position.times.native, pacer.settings.auto),
             sampled=reader_settings.sampled_rows_bitmap(loader),
-            torch_seeds=self._torch_seeds,
+            torch_seeds=self._torch_seeds or record.is_unseeded,
             # Whether the reader reports its first batch that used random numbers, to compare between iterations.
             compares=seeds_each_batch,
         )

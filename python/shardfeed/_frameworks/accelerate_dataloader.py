@@ -208,6 +208,7 @@ def _iterate(adapter: Adapter, original: Function) -> Iterator[object]:
     """Yield the adapter's batches, keeping the batches that Accelerate prefetches out of the saved position."""
     position = adapter.base_dataloader._position()
     position.restore_after_peek(adapter.base_dataloader)
+    position.restore_after_evaluation(adapter.base_dataloader)
     _restore_epoch(adapter)
     info = _adapter_info[adapter]
     steps, is_finished = _loaded_steps(adapter) if info.skipped else (0, False)

@@ -148,6 +148,7 @@ def on_epoch_loop_reset(original: Function, loop: Any, *args: object, **kwargs: 
     loaders: list[object] = loop.trainer.fit_loop._combined_loader.flattened
     for loader in filter(is_loader, loaders):
         loader._position.save_check.disable()
+        loader._position.loops.infers_limit = False
         if loop.restarting and loader._position.is_loaded():
             check_resume_is_supported(package_name(loop))
         if loop.trainer.lightning_module.automatic_optimization:

@@ -284,6 +284,7 @@ def recover_missed_checkpoint(original: Function, self: Any, *args: object, **kw
     for loader in dataloaders:
         loader._position().mark_in_framework()
         loader._position().save_check.disable()
+        loader._position().loops.infers_limit = False
     if dataloaders and self not in _seen and _has_released_checkpoint(self):
         _seen.add(self)
         _reread_checkpoint(self)

@@ -219,6 +219,7 @@ def checkpoint_record(
     """
     if count is not None and count.saved is not None:  # the loaded record has not been used yet, so it is still current
         return count.saved
+    position.hide_evaluation()
     shift = 0 if count is None else count.shift
     # After a jump with Loader.skip, which the program does not count, the next resume must use the saved position.
     # Force that by recording an epoch length of 0, which cannot match the real length.

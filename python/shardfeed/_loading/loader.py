@@ -374,6 +374,7 @@ class Loader:
             return
         self._locate()
         self._discard_overlap()
+        self._position.hide_evaluation()
         count = self._count
         if count is not None and count.saved is not None:  # the program has yet to say where it goes on
             count.skipped += batches
@@ -491,11 +492,14 @@ class Loader:
                 if claim is not None and position.owner is not active:
                     if position.skipper is claim:
                         return position.epoch == epoch
+                    if not claim.loop.is_evaluation:
+                        position.return_to_training()
                     position.check_not_stale(claim, reader)
         if position.owner is active:
             position.advance(None)
         if claim is not None:
-            position.save_check.note_end(claim, claim.chosen_epoch)
+            position.loops.note_end(claim.loop)
+            position.save_check.note_end(claim, claim.loop.epoch)
         times.end_wait(is_recent=False)
         if not self._keeps_position():
             _frameworks.resumes.note_end(times)
@@ -512,9 +516,7 @@ class Loader:
             epoch, skip = named
             digest = None
         else:
-            position.undo_peek(reader)
-            position.sync_sampler_epoch(sampler_epoch)
-            position.check_epoch(reader, sampler_epoch)
+            loop = position.prepare_iteration(reader, sampler_epoch)
             epoch, skip, digest = position.start(reader)
             self._advise_on_start(epoch, skip)
         reader.enter_epoch(epoch, self._times.batches)
@@ -531,7 +533,7 @@ class Loader:
         _frameworks.resumes.note_iterator(self._times, active)
         claim = None
         if not named:
-            claim = position.begin_iteration(active, reader, epoch, skip, digest, sampler_epoch)
+            claim = position.begin_iteration(active, loop, reader, epoch, skip, digest, sampler_epoch)
             self._offered = None
         reader.source = reader.source.with_collate_fn(self.collate_fn)
         if has_streams(reader):
@@ -617,8 +619,7 @@ class Loader:
             self._position.unfollowed += not is_evaluating()
             return
         self.end_of_dataloader = active.end_of_dataloader = step.last
-        self._position.record_delivery(claim, step)
-        self._reader.record_delivery(step)
+        self._position.record_delivery(claim, step, self._reader)
 
     def _advise_on_start(self, epoch: int, skip: int) -> None:
         """Warn if a resumed pass may not go on where the run was."""
@@ -670,7 +671,7 @@ class Loader:
             follows = position.sampler_epoch is not None
             self._own.set_epoch(epoch, at_any_depth=follows)
             if follows:
-                position.sampler_epoch = self._own.epoch()
+                position.set_sampler_epoch(self._own.epoch())
 
     def _discard_overlap(self, unless: Optional[int] = None) -> None:
         if self._runner is not None:
@@ -834,6 +835,7 @@ class Loader:
             return
         self._skipped = self._skipped or batch > 0
         self._locate()
+        self._position.hide_evaluation()
         self._position.undo_peek(self._reader)
         if is_endless(self._reader) and self._position.is_loaded() and self._informed:
             if batch > 0 and not self._position.changed and not self._position.has_skipped:

@@ -16,6 +16,8 @@ Other terms used in this file:
 
 - Several iterations may run at once, each with an IterationProgress. The position tracks the "owner", which is the
   iteration that most recently started or delivered a batch.
+- An evaluation (see _running/loops.py) moves the position like any other iteration. But it first sets a copy aside, to
+  which training and state_dict return.
 - `settings` are the entries of a state that identify the run, such as "seed" and "order".
 - A Stream's state also has "bookmarks", its positions in the files. They are marked "own" if this rank merely continues
   its own run, so that Go does not ask for those of the other ranks.
@@ -28,6 +30,7 @@ and its entry "batches" is the length of an epoch. saving.py builds state dicts,
 
 from __future__ import annotations
 
+import copy
 from collections import deque
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
@@ -35,8 +38,7 @@ from dataclasses import dataclass
 from functools import cached_property
 from typing import Any, NamedTuple
 
-from .._base.call_stack import calling_lines
-from .._base.peeks import is_several_steps
+from .._base.peeks import FirstRequest, is_several_steps
 from .._base.warning import ResumeWarning, refuse_resume, warn
 from .._batches.step import Step
 from .._data.fingerprints import split, trim
@@ -44,6 +46,7 @@ from .._frameworks import ActiveIteration
 from .._options.checks import integer
 from .._running.detection import is_evaluating
 from .._running.lifetime import OLD_ITERATOR
+from .._running.loops import Loop, Loops
 from .._running.save_check import Expect, SaveCheck
 from .bookmarks import add_own_flag
 from .file_checks import accept_fingerprint, with_fingerprint
@@ -70,6 +73,7 @@ class IterationProgress:
     """The progress of one iterator over a Loader, kept so that tracking can switch between interleaved iterators."""
 
     iteration: ActiveIteration
+    loop: Loop
     settings: State  # the result of run_settings when the iteration began
     loads: int  # how many states had been loaded when the iteration began
     outer: IterationProgress | None  # the progress of the enclosing loop, if this iteration is nested in another
@@ -78,14 +82,13 @@ class IterationProgress:
     is_running: bool = True
     was_cut_off: bool = False  # whether Loader.close has ended it, rather than the training loop
     is_zipped: bool = False  # whether it began right after another loader's iteration, as for b in zip(a, b)
-    chosen_epoch: int | None = None  # its epoch, if the program has set that since the previous iteration
 
 
 class _FirstIteration(NamedTuple):
     """The first iteration after load_state_dict, with the fields to restore if that iteration was only a peek."""
 
     progress: IterationProgress
-    calling_lines: tuple[str, ...]
+    request: FirstRequest
     loaded: State
     epoch: int
     last_set_epoch: int | None
@@ -112,6 +115,7 @@ class Position:
     skipper: IterationProgress | None = None  # the iteration that skip interrupted, which continues afterwards
     _chosen_epoch: int | None = None  # the epoch that the program has set for the next iteration
     _is_newly_loaded = False  # whether no iteration has begun since load_state_dict
+    _training: Position | None = None  # the position before the evaluations since the last training batch
     _loads = 0  # the number of loads so far, used to detect iterators that predate a load
 
     # The epoch of a custom sampler. Both are None if the Position counts epochs itself. That happens when no sampler
@@ -142,6 +146,8 @@ class Position:
 
     def set_epoch(self, epoch: int, is_from_framework: bool = True) -> None:
         """Set the epoch of the next iteration. A loaded state still applies if it was saved in that epoch."""
+        if self._training is not None:
+            self._training.set_epoch(epoch, is_from_framework)
         # A program that goes back to an epoch, for example to keep one order, may choose the same epoch next time.
         goes_back = epoch < self.epoch and (self._has_trained or self.has_pending_seek())
         self._last_chosen_epoch = epoch - 1 if goes_back else epoch
@@ -152,6 +158,12 @@ class Position:
         counts_repeats = self._told is not None
         if counts_repeats and self._next_start_state()["batch"] == 0:
             self._told = epoch  # count repeats from here; in mid-epoch, that would change a resumed epoch's seeds
+
+    def set_sampler_epoch(self, epoch: int | None) -> None:
+        """Record the epoch that a custom sampler reports after Loader.set_epoch."""
+        self.sampler_epoch = epoch
+        if self._training is not None:
+            self._training.sampler_epoch = epoch
 
     def _seek_epoch(self, epoch: int) -> None:
         """Move to the start of epoch or, if the loaded state was saved in that epoch, to the saved batch."""
@@ -188,6 +200,45 @@ class Position:
         self._chosen_epoch = self._last_chosen_epoch = new_epoch
         self._seek_epoch(new_epoch)
 
+    def prepare_iteration(self, reader: Reader, sampler_epoch: int | None) -> Loop:
+        """Decide from which position the next iteration starts, and check it against a loaded state."""
+        loop = self.loops.begin()
+        if not loop.is_evaluation:
+            self.return_to_training()
+        self.undo_peek(reader)
+        # Before any training, the first batches of an endless Stream may be taken as a validation set.
+        may_hold_out = is_endless(reader) and not (self._loaded or self.loops.has_trained or self._active_progress())
+        if loop.is_evaluation and not may_hold_out:
+            self._set_training_aside()
+        self.sync_sampler_epoch(sampler_epoch)
+        if not (loop.is_evaluation and self.loops.has_trained):
+            self.check_epoch(reader, sampler_epoch)
+        elif self._next_start_state()["batch"] and not is_endless(reader):
+            loop.ignores_state = True
+            self._seek_epoch(self.epoch + 1)
+        return loop
+
+    def _set_training_aside(self) -> None:
+        """Keep a copy of the position, unless an earlier evaluation has done so."""
+        if self._training is None:
+            training = copy.copy(self)
+            training._history, training.save_check = self._history.copy(), self.save_check
+            self._training = training
+
+    def return_to_training(self) -> None:
+        """Undo the evaluations since the last training batch."""
+        if self._training is not None:
+            self.__dict__ = vars(self._training)
+
+    def hide_evaluation(self) -> None:
+        """Undo the latest evaluations if the Loader also trains."""
+        if self._training is None:
+            return
+        is_training_open = self._training._active_progress() is not None
+        is_evaluation_open = self._active_progress() is not None
+        if self.loops.hides_evaluation(is_training_open, is_evaluation_open):
+            self.return_to_training()
+
     def undo_peek(self, reader: Reader) -> None:
         """Restore the loaded state if the iteration that consumed it was only a peek. Call this before the next one."""
         first, self._first = self._first, None
@@ -208,13 +259,11 @@ class Position:
         progress = first.progress
         if progress is not self._progress or progress.step is None or is_several_steps(progress.batches_delivered):
             return False
-        may_enclose_this_one = progress.step.last or is_endless(reader) or is_evaluating()
+        may_enclose_this_one = is_endless(reader) or is_evaluating()
         if progress.is_running and may_enclose_this_one:
             return False
-        if self._chosen_epoch is not None:
-            return self._chosen_epoch <= first.epoch
-        # A training loop that has left its epoch starts the next one from the same line.
-        return calling_lines() != first.calling_lines
+        sets_later_epoch = None if self._chosen_epoch is None else self._chosen_epoch > first.epoch
+        return first.request.was_peek(progress.iteration._is_in_loop(), sets_later_epoch)
 
     def check_epoch(self, reader: Reader, sampler_epoch: int | None) -> None:
         """Refuse to start an iteration in an epoch that contradicts the loaded state, and warn if it is doubtful."""
@@ -333,6 +382,7 @@ class Position:
     def begin_iteration(
         self,
         iteration: ActiveIteration,
+        loop: Loop,
         reader: Reader,
         epoch: int,
         first_batch: int,
@@ -357,12 +407,12 @@ class Position:
         info = SamplerInfo(self.sampler_epoch, last=resumes_at_epoch_end, repeat=repeat)
         self._state = build_state(epoch, first_batch, self._settings, digest, info)
         progress = self._progress = IterationProgress(
-            iteration, self._settings, self._loads, outer=self._active_progress()
+            iteration, loop, self._settings, self._loads, outer=self._active_progress()
         )
         if self._is_newly_loaded:
-            self._first = _FirstIteration(progress, calling_lines(), loaded, loaded_epoch, self._told)
+            self._first = _FirstIteration(progress, FirstRequest(), loaded, loaded_epoch, self._told)
             self._is_newly_loaded = False
-        progress.chosen_epoch, self._chosen_epoch = self._chosen_epoch, None
+        loop.epoch, self._chosen_epoch = self._chosen_epoch, None
         progress.is_zipped = self.save_check.is_other_loader_iterating()
         self.save_check.note_start(progress, lambda: progress.is_running)
         return progress
@@ -371,20 +421,30 @@ class Position:
         """Return the progress of the iteration that state_dict describes, or None if it is no longer running."""
         return self._progress if self._progress is not None and self._progress.is_running else None
 
-    def record_delivery(self, progress: IterationProgress, step: Step) -> None:
+    def record_delivery(self, progress: IterationProgress, step: Step, reader: Reader) -> None:
         """Record that an iterator has delivered a batch, so that state_dict describes that iterator's position."""
+        if progress.loads != self._loads:  # another thread loaded a state while this one waited for the batch
+            raise RuntimeError(OLD_ITERATOR)
+        loop, was_evaluation = progress.loop, progress.loop.is_evaluation
+        self.loops.note_batch(loop, step.number + 1, is_several_steps(progress.batches_delivered + 1))
+        if was_evaluation and not loop.is_evaluation:
+            self._training, self._loaded = None, {}
+            self.epoch = step.epoch if is_endless(reader) else max(self.epoch, step.epoch + 1)
         if self._progress is not progress:
-            if progress.loads != self._loads:  # another thread loaded a state while this one waited for the batch
-                raise RuntimeError(OLD_ITERATOR)
+            if loop.is_evaluation:
+                self._set_training_aside()
             if progress is self._undone_peek and progress.batches_delivered == 1 and self._chosen_epoch is None:
                 self.epoch += 1  # it was no peek, so the iteration nested in it counts as an epoch, as in other steps
             self._switch_to(progress)
         progress.step = step
         progress.batches_delivered += 1
         self.advance(step)
+        if loop.is_evaluation and self.loops.has_trained:
+            return
+        reader.record_delivery(step)
         if self.save_check.unconfirmed:
             may_be_peek = not is_several_steps(progress.batches_delivered)
-            self.save_check.note_next(progress, has_batch=True, may_be_peek=may_be_peek, epoch=progress.chosen_epoch)
+            self.save_check.note_next(progress, has_batch=True, may_be_peek=may_be_peek, epoch=loop.epoch)
 
     def _switch_to(self, progress: IterationProgress) -> None:
         """Make `progress` the iteration whose position state_dict reports. A Loader can have several open iterators."""
@@ -482,8 +542,11 @@ class Position:
 
     def save(self, reader: Reader, back: int, end_epoch: bool) -> State:
         """Implement Loader.state_dict. Warn later if training does not continue from the saved position."""
+        self.hide_evaluation()
+        self.loops.note_save(end_epoch)
         self._warn_if_untracked()
         if not is_endless(reader):
+            end_epoch = end_epoch or (not back and self._is_at_step_limit())
             self._record_save_expectation(back, end_epoch)
         elif end_epoch:
             raise ValueError(
@@ -494,6 +557,14 @@ class Position:
             self._first = None  # the program means to leave the epoch
         state = self.state(reader, back, end_epoch)
         return self._marks_for(state, reader, back).add_to(with_fingerprint(state, reader))
+
+    def _is_at_step_limit(self) -> bool:
+        """Report whether the program will evidently read no more batches of the current epoch."""
+        progress = self._progress
+        if progress is None or self.step is None:
+            return False
+        is_open = progress.iteration._is_in_loop() or progress.was_cut_off
+        return self.loops.is_at_limit(self.step.number + 1, is_open)
 
     def _marks_for(self, state: State, reader: Reader, back: int) -> Marks:
         """Return the marks for `state`, which is the position as of `back` next() calls ago."""
@@ -511,6 +582,8 @@ class Position:
             is_open=state["batch"] > 0 and has_batches_left and is_reading,
             is_untracked=self._is_untracked(),
             set_epoch=chosen if has_extra_iterations else None,
+            evaluates=self.loops.evaluates,
+            step_limit=0 if is_endless(reader) else self.loops.step_limit,
         )
 
     def _is_untracked(self) -> bool:
@@ -564,6 +637,11 @@ class Position:
         """The checker that warns if a saved state would resume incorrectly. Created lazily to avoid pickling it."""
         return SaveCheck()
 
+    @cached_property
+    def loops(self) -> Loops:
+        """What the iterations have shown about the program. Created lazily, like save_check."""
+        return Loops()
+
     def state(self, reader: Reader, back: int = 0, end_epoch: bool = False) -> State:
         """Return the state dict as of `back` next() calls ago. With end_epoch, skip the rest of a partly read epoch."""
         step, start, settings, sampler_epoch, last_set_epoch = self._snapshot_before(back)
@@ -611,6 +689,7 @@ class Position:
 
     def copy(self, reader: Reader) -> Position:
         """Return a Position for a copied or pickled Loader, which resumes from the current state."""
+        self.hide_evaluation()
         other = Position(self.sampler_epoch)
         is_unused = self.owner is None and not self._loaded
         if has_streams(reader) and is_unused:  # let the copy divide the Stream to suit its own world size
@@ -650,6 +729,7 @@ class Position:
         self._marks, self._saved_epoch, self._is_rollback = marks, loaded["epoch"], is_rollback
         self._predates_marks = bool(split(reader.table["order"])[0]) and not split(str(state.get("order")))[0]
         self._last_chosen_epoch = marks.set_epoch
+        self.loops.load(marks.evaluates, marks.step_limit)
         self._is_epoch_from_framework = False
         self.numbered_batches = 0
         current = run_settings(reader, loaded["epoch"] + 1)  # the saved epoch may still read the old files
@@ -682,7 +762,7 @@ class Position:
             self._marks, self._saved_epoch = Marks(), 0
         self._loaded = loaded
         self._copied = False
-        self._first = None
+        self._first = self._training = None
         self.owner = None
         self._progress = None
         self.skipper = None

@@ -8,6 +8,7 @@ release.py    identifies this machine's Python version and build of shardfeed
 gathering.py  collects a value from every rank
 samplers.py   inspects custom samplers
 numbered/     yields batches by their number, for batches()
+loops.py      tells evaluations from the training loop, and notices a limit on its steps
 save_check.py checks a saved state against what training does next
 cycles.py     finds an itertools.cycle around a loader
 lifetime.py   lets any thread close a loader

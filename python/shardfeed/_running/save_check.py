@@ -9,7 +9,6 @@ Loader and DataLoader each have an object that describes an iteration. This modu
 
 from __future__ import annotations
 
-import sys
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
@@ -19,6 +18,7 @@ from weakref import WeakSet, ref
 
 from .._base.warning import ResumeWarning, refuse_resume, warn
 from .cycles import is_cycled
+from .detection import is_evaluating
 
 _USE_BATCHES = "read the data with loader.batches(start=step), and save only the step number"
 _FIXES = (
@@ -40,8 +40,9 @@ _LEFT_AT_LAST_BATCH = (
     f"variable that holds the iterator. Alternatively, {_USE_BATCHES}."
 )
 _NOT_ENDED = (
-    "Training continued with the same epoch after state_dict(end_epoch=True). Resuming from that state would lose the "
-    f"rest of the epoch. Pass end_epoch=True only after the epoch's last step, or {_USE_BATCHES}."
+    "Training continued with the same epoch after state_dict(end_epoch=True), or after state_dict() at the batch where "
+    "the previous epoch was left. Resuming from that state would lose the rest of the epoch. Pass end_epoch=True after "
+    f"each epoch's last step, and only there, or {_USE_BATCHES}."
 )
 _ONLY_NUMBERED = (
     "state_dict() does not track the batches from batches(), so this state describes the start of the run. Save the "
@@ -196,7 +197,7 @@ class SaveCheck:
                 self._warn_if_epoch_continues(save, has_batch)
             elif has_batch and any(each.iteration is iteration for each in save.started):
                 report(_OTHER_ITERATOR)
-            elif may_be_peek or _is_open(save) or _is_evaluating():
+            elif may_be_peek or _is_open(save) or is_evaluating():
                 self.unconfirmed.append(save)
             elif save.expect is Expect.CONTINUES and not _is_later(epoch, save.epoch):
                 report(_ABANDONED)
@@ -236,11 +237,6 @@ class SaveCheck:
 
 def _is_open(save: _PendingSave) -> bool:
     return any(each.iteration is save.iteration and each.is_open() for each in save.started)
-
-
-def _is_evaluating() -> bool:
-    """Report whether gradients are disabled, which suggests that batches are read for evaluation, not training."""
-    return "torch" in sys.modules and not sys.modules["torch"].is_grad_enabled()
 
 
 def _is_later(epoch: int | None, saved_epoch: int | None) -> bool:

@@ -379,8 +379,7 @@ def test_state_saved_after_last_batch_resumes_at_next_epoch():
     assert batches_to_lists(loader) == batches_to_lists(first)
     loader.load_state_dict(state)
     loader.sampler.set_epoch(2)
-    with pytest.raises(ValueError, match="will be repeated. Start the training loop at epoch 3"):
-        iter(loader)
+    assert list(loader) == []
 
 
 def test_resume_raises_if_sampler_hides_its_epoch():

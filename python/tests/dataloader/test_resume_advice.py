@@ -162,12 +162,10 @@ def test_advice_when_resuming_at_later_epoch():
         assert Run(make_distributed_loader(), expected.states[4], epoch=1, skips=0).batches == expected.batches[4:]
 
 
-@pytest.mark.parametrize("skips", [0, STEPS])
-def test_advice_when_finished_epoch_is_repeated(skips):
+def test_loop_may_start_at_the_finished_epoch_or_the_next():
     expected = Run(make_distributed_loader())
-    with assert_refuses("the epoch will be repeated", "Start the training loop at epoch 2", NO_SKIP):
-        Run(make_distributed_loader(), expected.states[6], epoch=1, skips=skips)
     with does_not_warn():
+        assert Run(make_distributed_loader(), expected.states[6], epoch=1).batches == expected.batches[6:]
         assert Run(make_distributed_loader(), expected.states[6], epoch=2, skips=0).batches == expected.batches[6:]
 
 

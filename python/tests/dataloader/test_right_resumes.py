@@ -153,8 +153,12 @@ def test_finished_epoch_is_not_repeated(make, finished, first):
     loader = make()
     train(loader, range(finished + 1))
     loader = loaded(make(), loader.state_dict())
-    with pytest.raises(ValueError, match=f"Start the training loop at epoch {finished + 1}"):
-        train(loader, [first])
+    if first == finished:
+        (loader.dataset if make is iterable else loader.sampler).set_epoch(first)
+        assert list(loader) == []
+    else:
+        with pytest.raises(ValueError, match=f"Start the training loop at epoch {finished + 1}"):
+            train(loader, [first])
     assert train(loader, [finished + 1]) == train(make(), [finished + 1])
 
 

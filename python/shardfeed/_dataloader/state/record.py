@@ -158,7 +158,10 @@ class Record:
     # The epoch that Accelerate or Fabric passed to set_epoch, if the sampler has no `epoch` attribute.
     framework_epoch: int | None = None
     was_open: bool = False  # whether the state was saved inside the loop, or while the program kept the iterator
-    follows_peek: bool = False  # whether the program peeked at a batch between an earlier epoch and this one
+    follows_peek: bool = False  # whether the program peeked or evaluated between an earlier epoch and this one
+    evaluates: bool = False  # whether the program both trains and evaluates on the loader
+    step_limit: int = 0  # the number of batches after which the program leaves each epoch, or 0
+    is_unseeded: bool = False  # whether this is an evaluation without workers, whose batches are not seeded
     unsaved: str = ""  # why resuming from this record would be wrong, and what to do
     # If the reason is a sampler's state_dict, its checksum. That shows whether the program has restored it by itself.
     unsaved_checksum: int | None = None

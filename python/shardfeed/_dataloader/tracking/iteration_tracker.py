@@ -4,7 +4,8 @@ An iteration is one `for batch in loader`, and is described by a Record. record.
 iterator has returned. The training loop has received all of those, except any that Accelerate has prefetched.
 
 The current iteration is the one that most recently began or returned a batch. The exception is a peek, such as
-next(iter(loader)), inside a running loop: once the peek's iterator is gone, that loop is current again.
+next(iter(loader)), inside a running loop: once the peek's iterator is gone, that loop is current again. An
+evaluation (see _running/loops.py) is current too, until return_to_training is called.
 """
 
 from __future__ import annotations
@@ -27,6 +28,15 @@ class _PreviousIteration(NamedTuple):
     prefetched: int  # the number of its batches that Accelerate has read, but the training loop has not received
 
 
+class TrainingIteration(NamedTuple):
+    """The latest training iteration, as it was when another iteration became current."""
+
+    iterator: Callable[[], object]  # a weak reference
+    record: Record
+    calls_ahead: int
+    rewind_log: RewindLog
+
+
 class IterationTracker:
     """Tracks a loader's current iteration and recent next() calls. Its attributes are read-only to other classes."""
 
@@ -39,6 +49,7 @@ class IterationTracker:
         self._expects_prefetching = False  # whether the next iteration to begin is Accelerate's
         self._rewind_log = RewindLog()
         self._previous: _PreviousIteration | None = None  # becomes current again if the newest iteration is only a peek
+        self.training: TrainingIteration | None = None  # None while it is current
         self._has_had_loop = False  # whether an iteration before the current one was more than a peek
 
     @property
@@ -89,6 +100,18 @@ class IterationTracker:
         self.calls += 1
         self._is_last_call_interrupted = False
 
+    def set_training_aside(self) -> None:
+        """Remember the current iteration, which has delivered the latest batch for training."""
+        if self.training is None and self.current is not None:
+            self.training = TrainingIteration(self.iterator, self.current, self.calls_ahead, self._rewind_log.copy())
+
+    def return_to_training(self) -> None:
+        """Make the iteration that was set aside current again, and forget the calls since."""
+        assert self.training is not None
+        self.iterator, self.current, calls_ahead, self._rewind_log = self.training
+        self._calls_received = self.calls - calls_ahead if calls_ahead else None
+        self.training = self._previous = None
+
     def set_last_call_interrupted(self, is_interrupted: bool) -> None:
         """Record whether Ctrl-C has kept the batch of the last logged call from the training loop."""
         self._is_last_call_interrupted = is_interrupted
@@ -99,7 +122,7 @@ class IterationTracker:
 
     def clear(self) -> None:
         """Reset the current iteration and the log of next() calls."""
-        self.current = None
+        self.current = self.training = None
         self._calls_received = None
         self._is_last_call_interrupted = False
         self._rewind_log.clear()
@@ -126,10 +149,6 @@ class IterationTracker:
             self._calls_received = self.calls - outer.prefetched if outer.prefetched else None
             self._previous = None
 
-    def is_open(self, loader: object) -> bool:
-        """Report whether the program is still in the loop of the current iteration over `loader`."""
-        return is_held_by_program(self.iterator, loader) and not cast(Any, self.iterator())._has_left_loop()
-
     def has_taken_one_step(self, began_at: int) -> bool:
         """Report whether the current iteration, begun at batch `began_at`, has delivered one step and not ended."""
         if self._rewind_log.is_at_end and not self.calls_ahead:
@@ -152,6 +171,11 @@ class IterationTracker:
         """Return how many batches the training loop has received this epoch, excluding prefetched ones."""
         _, progress = self.progress_at(back=0)
         return progress.given
+
+
+def is_in_loop(reference: Callable[[], object], loader: object) -> bool:
+    """Report whether the program is still in the loop of a weakly referenced iterator over `loader`."""
+    return is_held_by_program(reference, loader) and not cast(Any, reference())._has_left_loop()
 
 
 def is_held_by_program(reference: Callable[[], object], loader: object) -> bool:

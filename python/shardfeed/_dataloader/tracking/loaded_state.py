@@ -3,15 +3,35 @@
 from __future__ import annotations
 
 import inspect
-from typing import Any
+from typing import Any, NamedTuple
 
 import torch
 
+from ..._base.peeks import FirstRequest
 from ..._running.samplers import instance_dict
 from ..state import data_parts
 from ..state.dataset_state import has_state
 from ..state.record import Record
 from ..state.sampler_stack import SamplerStack
+
+
+class FirstIterator(NamedTuple):
+    """The iteration that has consumed a loaded state, and may turn out to be a peek such as next(iter(loader))."""
+
+    saved: Record  # the loaded state
+    record: Record  # the iteration's own progress
+    first_batch: int  # the value of record.given when it began
+    request: FirstRequest
+
+
+def may_load_again(saved: Record) -> bool:
+    """Report whether a state should be restored if a peek or an evaluation has consumed it."""
+    if not saved.over:
+        return True
+    # Between epochs, a peek takes nothing from the next epoch, and only changes its shuffle. That is part of the run if
+    # the program peeks regularly. Restoring a stateful sampler could undo the program's changes to it.
+    peeks_regularly = saved.follows_peek or (saved.left and saved.given == 1)
+    return not peeks_regularly and saved.sampler_states is None
 
 
 class _LoadedEpoch(int):
@@ -34,11 +54,15 @@ class AtLoad:
         # A loop that starts at epoch 0 again repeats that epoch, but a loop that never calls set_epoch is resumed
         # exactly. Both leave the same number in the sampler. A state_dict must not contain the marker.
         epoch: Any = inspect.getattr_static(samplers.epoch_sampler, "epoch", None)  # a property cannot be marked
-        is_ambiguous = saved.over and type(epoch) in (int, _LoadedEpoch) and epoch == saved.epoch
+        is_ambiguous = saved.over and type(epoch) in (int, _LoadedEpoch) and epoch in (saved.epoch, saved.next_epoch)
         if is_ambiguous and not has_state(samplers.epoch_sampler):
             self._marker = epoch if isinstance(epoch, _LoadedEpoch) else _LoadedEpoch(epoch)
             self._attributes["epoch"] = self._marker
         self.was_epoch_set = False  # whether the program is known to have called set_epoch; see begin_iteration
+        # A loop that counts epochs at StopIteration expects an empty iteration after such a state.
+        is_at_last_batch = saved.over and saved.was_open and not saved.left
+        self._uncounted_epoch = saved.next_epoch if is_at_last_batch and self._marker is not None else None
+        self._has_begun = False
 
     def begin_iteration(self, samplers: SamplerStack) -> None:
         """Set was_epoch_set, and give the sampler a plain number again."""
@@ -49,6 +73,14 @@ class AtLoad:
             self._attributes["epoch"] = int(marker)
         was_marker_replaced = marker is not None and not marker.was_kept
         self.was_epoch_set = was_marker_replaced or samplers.epoch() != self._snapshot.epoch
+        if self.was_epoch_set and not self._has_begun:
+            self._uncounted_epoch = None
+        self._has_begun = True
+
+    def is_count_behind(self, samplers: SamplerStack) -> bool:
+        """Report whether the program has taken the first epoch since the load, which just ended, for the saved one."""
+        uncounted_epoch, self._uncounted_epoch = self._uncounted_epoch, None
+        return uncounted_epoch is not None and uncounted_epoch == samplers.epoch()
 
     def has_unrestored_rngs(self, samplers: SamplerStack) -> bool:
         """Report whether the generators that shuffle are evidently as they were at the start of the run."""

@@ -46,7 +46,8 @@ _GPU_VALUES_DIFFER = (
 )
 _DATASET_CHANGED = (
     "The Dataset has changed since the state was saved: its length, the datasets in a ConcatDataset or the indices "
-    "of a Subset are different. Use the same data, sort any list of files, and seed random_split."
+    "of a Subset are different. Use the same data, sort any list of files, and seed random_split. If the rows change "
+    "on purpose, do not load this state."
 )
 
 

@@ -29,6 +29,22 @@ from .resume_checks import missing_states_hint, tracks_epoch_in_state
 from .resume_rules import EPOCH_ADVICE, OWN_STATE_ADVICE, SKIP_ADVICE, report
 
 
+def is_finished_epoch_set_again(saved: Record, samplers: SamplerStack, was_epoch_set: bool) -> bool:
+    """Report whether the program has set the saved epoch, which has no batches left, and so expects its empty rest."""
+    is_set_again = was_epoch_set and samplers.epoch() == saved.epoch and torch.is_grad_enabled()
+    reads_epochs_once = saved.iterable or saved.evaluates or _began_new_epoch(saved)
+    return is_set_again and reads_epochs_once and saved.over and not saved.left
+
+
+def refuse_count_behind(epoch: int | None) -> None:
+    """Raise ValueError because the program has set the epoch after the saved one only when it had ended."""
+    refuse_resume(
+        f"The state was saved at an epoch's last batch, and a whole epoch has been read since, but the sampler is only "
+        f"at epoch {epoch}, so a shuffle is repeated. If the training loop counts epochs at StopIteration, call "
+        "set_epoch with the saved count after load_state_dict, and resume from the same checkpoint again."
+    )
+
+
 def check_next_epoch(saved: Record, samplers: SamplerStack, was_epoch_set: bool, is_in_framework: bool) -> None:
     """Check that the iteration after a finished one does not repeat that epoch or an earlier one.
 

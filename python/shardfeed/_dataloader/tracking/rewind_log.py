@@ -71,6 +71,12 @@ class RewindLog:
                 return
             self._calls.pop()
 
+    def copy(self) -> RewindLog:
+        """Return an independent copy."""
+        other = RewindLog()
+        other._calls, other._at_end = self._calls.copy(), self._at_end
+        return other
+
     def clear(self) -> None:
         """Remove all entries from the log."""
         self._calls.clear()
