@@ -484,6 +484,18 @@ def test_loop_that_starts_at_the_finished_epoch_resumes(workers):
     check_resumes(program, lambda: DataLoader(range(ROWS), 2, sampler=copy.copy(sampler), num_workers=workers))
 
 
+def test_advice_for_a_new_subset_in_each_epoch():
+    def new_loader(epoch):
+        return DataLoader(data.Subset(range(2 * ROWS), list(range(epoch, epoch + ROWS))), 2, shuffle=True)
+
+    first, second = new_loader(0), new_loader(1)
+    list(first)
+    second.load_state_dict(first.state_dict())
+    with pytest.raises(ValueError, match="If the rows change on purpose, .* do not load this state"):
+        iter(second)
+    assert sorted(torch.cat(list(new_loader(1))).tolist()) == list(range(1, 1 + ROWS))
+
+
 @each_plain_loader
 def test_named_peek_before_a_loop_over_steps_keeps_the_state(new_loader):
     def program(run):

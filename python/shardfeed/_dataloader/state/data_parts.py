@@ -111,7 +111,8 @@ def _compare(old: DataPart, found: _Found, is_read_in_full: bool) -> Iterator[Ch
     elif is_dataset or isinstance(found.value, Subset):
         yield Change(
             f"{changed} {found.where} selects other rows, so held-out rows may be trained on. Use the same split as in "
-            "the saved run, for example by passing a seeded generator to random_split.",
+            "the saved run, for example by passing a seeded generator to random_split. If the rows change on purpose, "
+            "as with a new Subset for each epoch, do not load this state.",
             may_be_new_data,
         )
     elif new.unordered_checksum == old.unordered_checksum:
