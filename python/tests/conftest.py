@@ -103,6 +103,15 @@ def no_trials():
 
 
 @pytest.fixture(scope="session", autouse=True)
+def no_worker_advice():
+    """Turn off the warnings that advise workers, so that a busy machine does not add warnings to a test."""
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr("shardfeed._running.stats._ADVICE_WAIT", float("inf"))
+        patch.setattr("shardfeed._writing.rows._SLOW_SECONDS", float("inf"))
+        yield
+
+
+@pytest.fixture(scope="session", autouse=True)
 def small_files_at_once():
     """Defer small JPEG files from the first sample, so that short tests compare Go's pixels for them too."""
     with pytest.MonkeyPatch.context() as patch:

@@ -44,9 +44,10 @@ class Stream:
     The list of files is fixed when the Stream is created: files added later are ignored, and a modified file raises
     an error. A Stream can be pickled if its transform can. It owns no process, so it does not need to be closed.
 
-    The Loader runs the transform in num_workers worker processes, or in the main process if num_workers=0. The workers
-    set TOKENIZERS_PARALLELISM=false, unless that variable is already set. The transform never runs in a constructor,
-    but the Loader may first call it on a few rows to discover the columns, and discard the results.
+    The Loader runs the transform in the main process, unless you ask it for workers, for example with num_workers. The
+    workers are kept between epochs, and set TOKENIZERS_PARALLELISM=false, unless that variable is already set. The
+    transform never runs in a constructor, but the Loader may first call it on a few rows to discover the columns, and
+    discard the results.
 
     Args:
         path: The file, directory, glob pattern or URL to read, or a list of them. The order of a list is ignored.

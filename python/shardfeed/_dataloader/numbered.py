@@ -6,7 +6,7 @@ from collections import deque
 from collections.abc import Generator, Iterator
 from dataclasses import dataclass
 from functools import partial
-from itertools import repeat
+from itertools import groupby, repeat
 from typing import Any
 
 import torch
@@ -47,15 +47,19 @@ from .state.sampler_stack import SamplerStack, TorchLoader
 from .tracking.position import Position
 from .tracking.torch_iterator import TorchIterator, has_threads_as_workers
 
+_Numbered = tuple[int, tuple[int, int, Index]]  # a batch's number, with its epoch, number in that epoch, and indices
+
 
 def batches(loader: TorchLoader, position: Position, start: int, count: int | None, seed: int) -> ClosableIterator:
     """Implement DataLoader.batches: yield `count` batches (unlimited if None), beginning with batch `start`."""
     _check_loader(loader, position)
     _check_request(loader, position)
+    restarts_workers = _restarts_workers(loader, position)
     changes = ChangeCheck(
         lambda: EpochSamplers(loader._index_sampler, loader.dataset, seed),
         prefetches=loader.num_workers > 0,
         code_in_workers=partial(_code_in_workers, loader),
+        restarts_workers=restarts_workers,
     )
     rank, world_size = ranks.rank_and_world_size()
     times = position.times
@@ -68,10 +72,23 @@ def batches(loader: TorchLoader, position: Position, start: int, count: int | No
     def read(start: int, count: int | None) -> Generator[Collated]:
         assert changes.samplers is not None
         sampled = times.time_sampler(changes.samplers.batches(start, count, lengths, len, _index_batches))
+        return read_epochs(enumerate(sampled, start))
+
+    def read_epochs(numbered: Iterator[_Numbered]) -> Generator[Collated]:
+        position.save_check.note_numbered_batches()
+        resumes.note_numbered_batches(times)
+        if not restarts_workers:
+            yield from fetch(numbered)
+            return
+        for _, numbered_in_epoch in groupby(numbered, _epoch_of):
+            times.note_new_workers()
+            yield from fetch(numbered_in_epoch)
+
+    def fetch(numbered: Iterator[_Numbered]) -> Generator[Collated]:
         undelivered: deque[tuple[int, int, Index]] = deque()
 
         def tasks() -> Iterator[BatchTask]:
-            for number, (epoch, number_in_epoch, indices) in enumerate(sampled, start):
+            for number, (epoch, number_in_epoch, indices) in numbered:
                 undelivered.append((epoch, number_in_epoch, indices))
                 # The key is the same as in an ordinary loop that calls set_epoch: see batch_seeds.py.
                 key = batch_key(seed, epoch, 0, shard, number_in_epoch)
@@ -82,6 +99,18 @@ def batches(loader: TorchLoader, position: Position, start: int, count: int | No
     fetched = changes.follow(read, start, count)
     delivered = deliver(fetched, times, partial(_check_request, loader, position))
     return NumberedBatchIterator(delivered, position.lifetime, count, lengths)
+
+
+def _epoch_of(numbered: _Numbered) -> int:
+    _, (epoch, _, _) = numbered
+    return epoch
+
+
+def _restarts_workers(loader: TorchLoader, position: Position) -> bool:
+    """Report whether each epoch gets new workers. An executor keeps its workers, since they are slow to start."""
+    if loader.num_workers == 0 or loader.persistent_workers:
+        return False
+    return pacing.executor_of(loader, position) is None
 
 
 def _code_in_workers(loader: TorchLoader) -> dict[str, object]:
@@ -145,8 +174,6 @@ def _fetch(
     times = position.times
     times.runs_code = True
     samplers = SamplerStack.of(loader)
-    position.save_check.note_numbered_batches()
-    resumes.note_numbered_batches(times)
     with using_gpu(gpu):
         fetcher = _start_fetcher(loader, position, seed)
     try:
@@ -157,6 +184,8 @@ def _fetch(
             if times.batches == 0 and should_print_stats():
                 stats = partial(times.stats, pacing.advice_setup(loader, times.pacer.settings))
                 times.schedule_reports(position, stats_label(loader.dataset), ranks.rank_and_world_size()[0], stats)
+            if times.is_advice_due() and not loader.persistent_workers:
+                times.advise_persistent_workers()
             is_first = False
             epoch, number_in_epoch, indices = undelivered.popleft()
             position.fixed_draw.enter_epoch(samplers, epoch)
@@ -218,7 +247,7 @@ class _Counts:
 
 
 class _NumberedIteration:
-    """An Iteration (fetchers/iteration.py) that spans all epochs, and records no position."""
+    """An Iteration (fetchers/iteration.py) that may span several epochs, and records no position."""
 
     def __init__(self, tasks: Iterator[BatchTask]) -> None:
         self.record = _Counts()

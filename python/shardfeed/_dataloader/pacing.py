@@ -74,7 +74,7 @@ def _why_not_remote(loader: TorchLoader, executor: Executor) -> str:
     return _why_not_auto(loader) or why_unusable(executor)
 
 
-def _executor_of(loader: TorchLoader, position: Position) -> Executor | None:
+def executor_of(loader: TorchLoader, position: Position) -> Executor | None:
     """Return the loader's executor, falling back to SHARDFEED_EXECUTOR. Warn if that variable is ignored."""
     own: Executor | None = getattr(loader.num_workers, "executor", None)
     address = os.environ.get("SHARDFEED_EXECUTOR", "")
@@ -107,7 +107,7 @@ def pacer_settings(loader: TorchLoader, samplers: SamplerStack, position: Positi
         if env_setting == "auto":
             _warn_auto_needs_workers()
         return fixed
-    if (executor := _executor_of(loader, position)) is not None:
+    if (executor := executor_of(loader, position)) is not None:
         return fixed._replace(executor=executor)
     program_wants_auto = isinstance(workers, AutoWorkers)
     wants_auto = program_wants_auto or env_setting == "auto"

@@ -23,8 +23,8 @@ gets the batches in one of three ways:
   which Python wraps in arrays. Go also prefetches the start of the next epoch.
 - Files with a custom sampler use Reader.read_batches. sampler.py groups the indices into steps, which are sent to Go.
 - A transform, collate_rows or a map-style Dataset uses Runner.batches (runner.py). The steps come from Go
-  (Reader.steps) or from the custom sampler. A worker process (see _workers) receives a step, and reads, transforms and
-  collates its rows. With num_workers=0, the main process does this work.
+  (Reader.steps) or from the custom sampler. The main process reads, transforms and collates the rows of each step. If
+  the user has asked for workers (starting.py), a worker process (see _workers) does this work.
 
 _pass then moves the batch to its device (_batches/device.py), calls collate_fn if the data comes from files
 (iteration.py), records the step in the Position, and yields the batch. The position advances only at that point, so it
@@ -94,7 +94,7 @@ marks.py         records in a state dict what the training loop was doing
 resuming.py      finds the batch at which a state dict resumes
 steps.py         validates steps, and computes the positions that seed their samples
 errors.py        turns a failure of the user's code into an exception
-starting.py      starts the workers
+starting.py      decides whether there are workers, and starts them
 dispatcher.py    distributes steps to the workers
 arguments.py     validates the constructor's arguments
 accumulation.py  validates the accumulation argument

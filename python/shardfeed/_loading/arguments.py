@@ -61,14 +61,14 @@ def wrap_sampler(sampler: object, batch_sampler: object, batch_size: int | None,
     return OwnSampler(batch_sampler, size=None, drop_last=False)
 
 
-def check_overlap(has_sampler: bool, persistent: bool) -> None:
+def check_overlap(has_sampler: bool, persistent: bool | None) -> None:
     """Raise ValueError for options that cannot be combined with overlap_epochs."""
     if has_sampler:
         raise ValueError(
             "overlap_epochs cannot be combined with a custom sampler, because the next epoch's order must be known "
             "in advance. Remove one of the two arguments."
         )
-    if not persistent:
+    if persistent is not None and not persistent:
         raise ValueError("overlap_epochs requires persistent workers. Remove persistent_workers=False.")
 
 

@@ -99,13 +99,15 @@ class Loader:
         device: Where the tensors are to be, such as "cuda". The next batch is copied
             there while the loop uses one.
         as_: "torch" for tensors, "numpy" for arrays, or "jax".
-        num_workers: The number of batches to read at once. The default is the
-            number of cores divided by the ranks on this machine. The user's code runs in
-            that many processes, or with 0 in this one. "auto" adds workers while the loop waits and they help.
+        num_workers: The number of worker processes that run your Dataset, transform and collator. "auto" adds
+            workers while the loop waits and they help. By default, and with 0, your code runs in this process.
+            worker_init_fn, multiprocessing_context, persistent_workers=True and overlap_epochs also ask for
+            workers, by default as many as the cores divided by the ranks on this machine. Files are read by that
+            many Go threads in any case, or by num_workers threads if it is set.
         prefetch_factor: The number of batches to read ahead for each worker. The default starts at 2, and
             grows up to 16 if slow samples make the loop wait.
         prefetch_bytes: The memory of the batches ahead at which that growth stops. The default is 256 MiB.
-        overlap_epochs: Let the workers begin the next epoch while this one ends.
+        overlap_epochs: Let the workers begin the next epoch while this one ends. It keeps the workers.
         collate_fn: A function that is called with each batch, on its device. The
             loop gets its result. For a map-style Dataset it is collate_rows, as in PyTorch.
         transform: A function from a row to a row, or a dict of functions by column. The
@@ -115,8 +117,10 @@ class Loader:
         worker_init_fn, multiprocessing_context: As in DataLoader.
         timeout: The seconds to wait for a batch, or for a store while the data opens. Above 300,
             it is also how long an outage of the store may last. 0 sets no limit of its own.
-        persistent_workers: False starts new workers for each pass. Otherwise, they are replaced only
-            if an attribute of the Dataset, transform or collator has changed.
+            It can interrupt your code only if that runs in workers.
+        persistent_workers: True keeps the workers between epochs, and replaces them only if an attribute of the
+            Dataset, transform or collator has changed. By default, each epoch has new workers, but a Stream keeps
+            its workers unless this is False.
         image_crop: "center" or "random". With image_size, "random" scales a random part
             of each image, as torchvision's RandomResizedCrop does.
         image_flip: Random horizontal flip. The flips, and the random
@@ -169,6 +173,8 @@ class Loader:
     _key_among_ranks: Optional[str] = None  # see agreement.py; None once the ranks have been compared
     _sharding: Any = None  # the latest check of a custom sampler's first batches
     _warned_of_one_state = False  # in a distributed checkpoint
+    _may_advise_workers = False  # whether the user's code runs in this process only because that is the default
+    _may_advise_persistence = False  # whether each epoch has new workers only because that is the default
 
     @arguments.record_keywords
     def __init__(
@@ -210,7 +216,7 @@ class Loader:
         worker_init_fn: Optional[Callable[[int], Any]] = None,
         timeout: float = 0,
         multiprocessing_context: Any = None,
-        persistent_workers: bool = True,
+        persistent_workers: Optional[bool] = None,
         images: Union[Images, Mapping[str, Images], None] = None,
         allow_changes: bool = False,
         native: bool = False,
@@ -257,7 +263,7 @@ class Loader:
                 "the data itself), or use shardfeed.Dataset(path)."
             )
         if overlap_epochs:
-            arguments.check_overlap(self._own is not None, bool(persistent_workers))
+            arguments.check_overlap(self._own is not None, persistent_workers)
         auto = arguments.is_auto(num_workers)
         if isinstance(num_workers, str):
             num_workers = None
@@ -294,11 +300,15 @@ class Loader:
         self._times = Times()
         if self._own is None:
             self._key_among_ranks = agreement.new_key(world_size)
+        workers = Workers.from_options(1 if auto else num_workers, context, worker_init_fn, persistent_workers or overlap_epochs)
         if source.is_stream:
-            self._workers = Workers(1 if auto else num_workers, context, worker_init_fn, bool(persistent_workers))
+            self._workers = workers = workers._replace(persistent=persistent_workers is None or workers.persistent)
+        runs_code = source.has_code or bool(source.transforms)
+        self._may_advise_workers = runs_code and num_workers is None and not workers.uses_workers()
+        self._may_advise_persistence = persistent_workers is None and not workers.persistent
         self._runner = None
         if source.has_code:
-            self._runner = Runner(1 if auto else num_workers, prefetch_factor or 2, timeout, context, worker_init_fn, bool(persistent_workers))
+            self._runner = Runner(workers.count, prefetch_factor or 2, timeout, context, worker_init_fn, workers.persistent)
             self._runner.grows = prefetch_factor is None
             self._runner.overlaps = overlap_epochs
         self._position = Position(None if self._sampler_epoch() is None else 0)
@@ -315,6 +325,8 @@ class Loader:
             source.use_native(self._reader.table)
         advice.check_order(order, shuffle or self._own is not None)
         self.num_workers: int = self._reader.table["workers"] if num_workers is None else num_workers
+        if runs_code and not workers.uses_workers():
+            self.num_workers = 0
 
     def __iter__(self) -> Iterator[Any]:
         _frameworks.install()  # Lightning calls this before it shards, also on a Loader from a pickle
@@ -333,8 +345,9 @@ class Loader:
                 step += 1  # save it with the model
 
         For a stateless Dataset, a batch and its augmentation depend only on the Loader's arguments and the batch's
-        number. The program's generators, the sampler and state_dict() are not affected. A custom sampler follows the
-        rules of DataLoader.batches. Raises ValueError if a number cannot describe the position, as with a Stream.
+        number. The program's generators, the sampler and state_dict() are not affected. Each epoch has new workers,
+        unless they are persistent. A custom sampler follows the rules of DataLoader.batches.
+        Raises ValueError if a number cannot describe the position, as with a Stream.
         """
         check_not_overridden(self, Loader, "__iter__")
         self._locate_for_reading()
@@ -349,6 +362,7 @@ class Loader:
             collate=self._batch_finisher(),
             note_step=partial(setattr, self, "_step"),
             has_deferred_skip=lambda: self._count is not None and bool(self._count.skip or self._count.skipped),
+            advise=self._advise_on_workers,
         )
         return numbered.batches(parts, *parse_batch_range(start, stop))
 
@@ -486,6 +500,8 @@ class Loader:
                 given = times.record_delivery(asked, is_first=given is None)
                 if shows_stats and times.batches == 1:
                     times.schedule_reports(self, name, reader.place.rank, partial(status.collect_stats, reader, self._runner, times))
+                if times.is_advice_due():
+                    self._advise_on_workers()
                 yield batch
                 del batch  # so that its memory is used again
                 asked = times.record_request(given)
@@ -627,6 +643,13 @@ class Loader:
             self._informed = True
             warn(advice.NO_STATE, ResumeWarning)
         self._skipped = False
+
+    def _advise_on_workers(self) -> None:
+        """Warn if training waits because of a worker option that the user has left at its default."""
+        if self._may_advise_workers:
+            status.advise_workers(status.collect_stats(self._reader, self._runner, self._times), self._times)
+        elif self._may_advise_persistence:
+            self._times.advise_persistent_workers()
 
     def __getitem__(self, index: Any) -> NoReturn:
         raise TypeError(

@@ -43,6 +43,7 @@ class LoaderParts(NamedTuple):
     collate: Callable[[Any], Any] | None  # applies the collate_fn of a Loader over files
     note_step: Callable[[Step], None]  # receives each step that the training loop gets
     has_deferred_skip: Callable[[], bool]  # reports whether a skip waits for the next iteration: see counting.py
+    advise: Callable[[], None]  # warns if the default worker options make training wait
 
 
 def batches(parts: LoaderParts, start: int, count: int | None) -> ClosableIterator:
@@ -59,6 +60,7 @@ def batches(parts: LoaderParts, start: int, count: int | None) -> ClosableIterat
         lambda: None if sampler is None else sampler.per_epoch_samplers(source.dataset, reader.request["Seed"]),
         prefetches=runner is None or runner.uses_workers(),
         code_in_workers=partial(_code_in_workers, reader, runner),
+        restarts_workers=runner is not None and runner.restarts_each_epoch,
     )
     sharding = None if sampler is None else sharding_check(reader, sampler, times, is_numbered=True)
 
@@ -67,14 +69,15 @@ def batches(parts: LoaderParts, start: int, count: int | None) -> ClosableIterat
             reader.record_waits_in(times)
         if sampler is not None and changes.samplers is not None:
             steps = times.time_sampler(_custom_sampler_steps(reader, sampler, changes.samplers, start, count, lengths))
-            raw = reader.read_batches(steps) if runner is None else runner.batches(reader, 0, steps, times)
+            raw = reader.read_batches(steps) if runner is None else runner.batches_across_epochs(reader, steps, times)
         else:
             epoch_length = reader.table["batches"]
             lengths.check(epoch_length, rows=None if source.data is None else len(source.data))
             if runner is None:
                 raw = _chain_epochs(reader.batches, epoch_length, start, count)
             else:
-                raw = runner.batches(reader, 0, _chain_epochs(reader.steps, epoch_length, start, count), times)
+                steps = _chain_epochs(reader.steps, epoch_length, start, count)
+                raw = runner.batches_across_epochs(reader, steps, times)
         raw = compare_with_ranks(raw, reader, sharding)
         return _move_and_collate(parts, raw, changes, (runner or reader).has_batch)
 
@@ -172,6 +175,8 @@ def _move_and_collate(
             if times.batches == 0 and should_print_stats():
                 stats = partial(status.collect_stats, reader, parts.runner, times)
                 times.schedule_reports(parts.position, status.display_name(reader), reader.place.rank, stats)
+            if times.is_advice_due():
+                parts.advise()
             yield batch if parts.collate is None else _collate_with_seeds(parts.collate, batch, step, reader)
             del batch  # lets the batch buffer be reused
 

@@ -468,6 +468,10 @@ class Reader:
         # Raising outside the except block avoids exception chaining, and pop() avoids a reference cycle.
         raise errors.pop()
 
+    def transforms_in_main_process(self) -> bool:
+        """Report whether a Stream's transforms have started to run in this process rather than in workers."""
+        return bool(self._in_loop)
+
     def _transform_change(self) -> MissedChange | None:
         """Return a change that the program has made to a Stream's transform since _watch_transforms, or None."""
         return None if self._transform_watch is None else self._transform_watch.missed_change()
@@ -510,13 +514,12 @@ class Reader:
         )
         feed.workers = None
         try:
-            # Once the transforms have run in this process, they stay here, even for a new reader process.
-            if workers.uses_workers() and not self._in_loop:
+            if workers.uses_workers():
                 feed.workers = WorkerJobRunner.start(spec, workers, feed)
         finally:
             if old_workers is not None:
                 old_workers.close()
-        if feed.workers is None:  # workers are not wanted or could not start, so run the transforms in this process
+        if not workers.uses_workers():
             still_needed = [each for each in self._in_loop if each.is_reader_alive()]
             self._in_loop = [*still_needed, LocalJobRunner(source.transforms, feed, self.thread_warning)]
         self._watch_transforms()

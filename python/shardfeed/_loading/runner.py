@@ -12,6 +12,8 @@ import weakref
 from collections.abc import Callable, Generator, Iterator
 from contextlib import closing, suppress
 from functools import partial
+from itertools import groupby
+from operator import attrgetter
 from typing import Any
 
 import numpy
@@ -64,6 +66,7 @@ class Runner:
 
     grows = False  # whether the prefetch depth may grow, because prefetch_factor was not set
     overlaps = False  # the overlap_epochs option: prefetch the next epoch before this one ends
+    restarts_each_epoch = False  # whether Loader.batches() replaces the workers between epochs
     _reseeds_each_batch = False  # whether generators from worker_init_fn are seeded for each batch even without "auto"
     finding = Finding()  # the strongest evidence so far that the transform is stateful
     _epochs: StaleCopyDetector | None = None  # detects the changes that persistent workers have missed
@@ -104,6 +107,7 @@ class Runner:
         """Return a new Runner for Loader.batches(). It has its own workers, but shares the skipped row count."""
         runner = Runner(self._workers, self._ahead, self._timeout, self._method, self._init, persistent=False)
         runner.grows = self.grows
+        runner.restarts_each_epoch = self.uses_workers() and not self._persistent
         runner._reseeds_each_batch = True
         runner._skipped = self._skipped
         return runner
@@ -111,6 +115,10 @@ class Runner:
     def uses_workers(self) -> bool:
         """Report whether user code is configured to run in worker processes."""
         return self._worker_options().uses_workers()
+
+    def is_persistent(self) -> bool:
+        """Report whether the workers are kept between epochs."""
+        return self._persistent
 
     def note_start(self, epoch: int, skip: int, is_loaded: bool) -> None:
         """Record that the next iteration starts at batch `skip` of an epoch. is_loaded is true if a state was loaded.
@@ -164,6 +172,18 @@ class Runner:
         # Raising outside the except block avoids exception chaining, and pop() avoids a reference cycle.
         raise errors.pop()
 
+    def batches_across_epochs(self, reader: Reader, steps: Iterator[Step], times: Times) -> Generator[tuple[Step, Any]]:
+        """Yield (step, batch) pairs for the steps of consecutive epochs, as Loader.batches() needs them.
+
+        Unless the workers are persistent, new ones start when the training loop requests an epoch's first batch.
+        """
+        if not self.restarts_each_epoch:
+            yield from self.batches(reader, 0, steps, times)
+            return
+        for _, epoch_steps in groupby(steps, attrgetter("epoch")):
+            times.note_new_workers()
+            yield from self.batches(reader, 0, epoch_steps, times)
+
     def _batch_spec(self, reader: Reader, epoch: int, times: Times) -> BatchSpec:
         """Collect the user's code and the settings that a BatchBuilder requires."""
         source, request = reader.source, reader.request
@@ -189,7 +209,7 @@ class Runner:
     def _run_in_workers(
         self, spec: BatchSpec, feed: Feed, steps: Iterator[Step], reader: Reader, pacer: Pacer
     ) -> Results:
-        """Build the batches in workers, starting them if necessary. Fall back to this process if they cannot start."""
+        """Build the batches in workers, starting them if necessary."""
         dispatcher = self._reusable_dispatcher(feed, spec.source)
         reuses_workers = dispatcher is not None and bool(dispatcher.pool.workers)
         if reuses_workers and self._epochs is not None and self._epochs.missed_change():
@@ -201,10 +221,6 @@ class Runner:
         try:
             if not reuses_workers:
                 dispatcher = self._start_workers(spec, feed, reader, pacer)
-                if dispatcher is None:  # the workers could not start
-                    self._workers = 0  # later iterations do not try again
-                    yield from _run_in_process(spec, feed, steps, reader, pacer)
-                    return
                 self._register_workers(dispatcher, feed, spec.source, reader)
             assert dispatcher is not None  # either reused or just started
             self._latest = weakref.ref(dispatcher.pool)
@@ -239,8 +255,8 @@ class Runner:
         dispatcher, old_feed, old_source = self._running
         return dispatcher if (old_feed, old_source) == (feed, source) else None
 
-    def _start_workers(self, spec: BatchSpec, feed: Feed, reader: Reader, pacer: Pacer) -> Dispatcher | None:
-        """Configure the worker count and seeding, and start the workers. Return None to fall back to this process."""
+    def _start_workers(self, spec: BatchSpec, feed: Feed, reader: Reader, pacer: Pacer) -> Dispatcher:
+        """Configure the worker count and seeding, and start the workers."""
         self._running = None  # forget any earlier persistent workers
         pacer.begin(self._pacer_settings(reader))
         if pacer.settings.auto and not spec.own_sampler:
@@ -272,8 +288,8 @@ class Runner:
         )
         return settings._replace(prefetch_bytes=request.get("PrefetchBytes"), has_sampler=request["OwnSampler"])
 
-    def _new_dispatcher(self, spec: BatchSpec, feed: Feed, reader: Reader, pacer: Pacer) -> Dispatcher | None:
-        """Start the workers. Return None if they cannot start and the user did not explicitly request them."""
+    def _new_dispatcher(self, spec: BatchSpec, feed: Feed, reader: Reader, pacer: Pacer) -> Dispatcher:
+        """Start the workers, and return the Dispatcher that sends steps to them."""
         needs_reader_process = spec.source.uses_reader_process
 
         def connect(number: int) -> Calls | None:
@@ -284,8 +300,6 @@ class Runner:
         diagnostics = Diagnostics(spec.rank, weak_attribute(reader, "source.data"), files)
         new_pool = partial(Pool, self._timeout, pacer, reader_pid, diagnostics)
         pool = self._worker_options().start(spec, pacer.workers, connect, new_pool)
-        if pool is None:
-            return None
         return Dispatcher(pool, feed.waiting)
 
     def _worker_options(self) -> Workers:

@@ -1,4 +1,4 @@
-"""Start a Loader's worker processes, with a fallback if the multiprocessing start method does not work."""
+"""Decide whether a Loader has worker processes, and start them."""
 
 from __future__ import annotations
 
@@ -8,7 +8,6 @@ from collections.abc import Callable
 from typing import NamedTuple
 
 from .._base.system import is_linux, spawn_by_default
-from .._base.warning import warn
 from .._workers.pool import Connect, Pool
 from .._workers.processes import main_module
 from .._workers.tasks.context import WorkerSpec
@@ -17,46 +16,37 @@ from .._workers.tasks.context import WorkerSpec
 class Workers(NamedTuple):
     """A Loader's worker options."""
 
-    count: int | None  # type: ignore[assignment]  # num_workers, or None if the user did not pass it
+    count: int | None  # type: ignore[assignment]  # the number of workers, or None for one on each of the rank's cores
     method: str | None  # the start method of multiprocessing_context, or None if the user did not pass one
     init: Callable[[int], object] | None  # worker_init_fn
     persistent: bool
 
+    @staticmethod
+    def from_options(
+        count: int | None, method: str | None, init: Callable[[int], object] | None, persistent: bool | None
+    ) -> Workers:
+        """Return the options with their defaults. There are no workers unless one of the arguments asks for them."""
+        configures_workers = method is not None or init is not None
+        if count is None and not (configures_workers or persistent):
+            count = 0
+        return Workers(count, method, init, bool(persistent))
+
     def uses_workers(self) -> bool:
         """Report whether user code should run in worker processes rather than in the main process."""
-        if self.count is None:
-            return not multiprocessing.current_process().daemon  # a daemon process cannot have children
-        return self.count > 0
+        return self.count != 0
 
-    def start(self, spec: WorkerSpec, count: int, connect: Connect, new_pool: Callable[[], Pool]) -> Pool | None:
+    def start(self, spec: WorkerSpec, count: int, connect: Connect, new_pool: Callable[[], Pool]) -> Pool:
         """Start `count` workers in a Pool from new_pool. spec is their code, and connect links each to the Go reader.
 
-        Start methods other than fork fail if the code cannot be pickled, or the main module cannot be imported again.
-        That raises TypeError if the user passed num_workers or multiprocessing_context. Otherwise, this method warns
-        and returns None, so that the code runs in the main process.
+        Start methods other than fork raise TypeError if the code cannot be pickled, or the program has no script file.
         """
         method = self.method or _default_method()
-        has_fallback = not self.count and not self.method
-        try:
-            if self._should_check_main_module(method, has_fallback):
-                if obstacle := main_module.unmet_requirement():
-                    raise TypeError(f"Cannot start worker processes. The {method} start method requires {obstacle}.")
-            return _start_pool(spec, count, connect, method, new_pool())
-        except TypeError as error:
-            if not has_fallback:
-                raise
-            warn(f"The Loader could not start workers, and will run your code in the main process. {error}")
-        return None
-
-    def _should_check_main_module(self, method: str, has_fallback: bool) -> bool:
-        """Report whether to check in advance that the workers can import the main module."""
-        if method == "fork":  # forked workers do not import it
-            return False
-        if has_fallback:
-            return True
-        # Without a fallback, a check only gives a clearer error. That matters most where the user has not
-        # chosen the method: a program that works with fork on Linux gets spawn on other systems.
-        return self.method is None and not is_linux()
+        if method != "fork" and main_module.is_from_stdin():  # forked workers do not import the main module
+            raise TypeError(
+                f"Cannot start worker processes. The {method} start method requires a script file, but this program "
+                "was read from standard input."
+            )
+        return _start_pool(spec, count, connect, method, new_pool())
 
 
 def _default_method() -> str:

@@ -58,6 +58,7 @@ def collect_stats(reader: Reader, runner: Runner | None, times: Times) -> Stats:
         streams=has_streams(reader),
     )
     setup.has_custom_dataset = has_custom_dataset(reader.source.data)
+    setup.transforms_in_loop = reader.transforms_in_main_process()
     collate_seconds = times.collated  # the time in collate_fn in the main process
     setup.collates_in_loop = collate_seconds > times.wait / 4  # it causes much of the wait for batches
     return times.stats(setup, reader_stats)
@@ -66,11 +67,25 @@ def collect_stats(reader: Reader, runner: Runner | None, times: Times) -> Stats:
 def _advice_for_epoch_stalls(reader: Reader, runner: Runner | None) -> str:
     """Return advice for reducing the time that training waits for data between epochs."""
     if reader.request["OwnSampler"]:
-        return "remove the custom sampler and set overlap_epochs=True"
+        advice = "remove the custom sampler and set overlap_epochs=True"
     # runner.overlaps is the option overlap_epochs, with which workers begin the next epoch before the current one ends.
-    if runner is not None and not runner.overlaps and not has_streams(reader):
-        return "set overlap_epochs=True and use persistent workers"
-    return "make epochs longer"
+    elif runner is not None and not runner.overlaps and not has_streams(reader):
+        advice = "set overlap_epochs=True"
+    else:
+        advice = "make epochs longer"
+    if runner is not None and not runner.is_persistent():
+        return f"set persistent_workers=True, and if that is not enough, {advice}"
+    return advice
+
+
+def advise_workers(stats: Stats, times: Times) -> None:
+    """Warn if `stats` show that training mostly waits for the user's code, which runs in the main process."""
+    if stats["bottleneck"] == "user code" and stats["recent_wait_share"] > 0.5:
+        times.advise_once(
+            f"Training waited for data {stats['recent_wait_share']:.0%} of the time, mostly for your Dataset, "
+            "transform or collator, which runs in the main process. To run it in parallel in worker processes, set "
+            'num_workers to a number or to "auto". To silence this warning, set num_workers=0.'
+        )
 
 
 def collect_final_stats(reader: Reader, runner: Runner | None, position: Position, times: Times) -> Stats | None:

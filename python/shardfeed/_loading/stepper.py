@@ -35,11 +35,6 @@ class Stepper:
         return self._runner.finding
 
     @property
-    def uses_workers(self) -> bool:
-        """Whether the user's code runs in worker processes, and so leaves this process's variables unchanged."""
-        return self._runner.uses_workers()
-
-    @property
     def skipped(self) -> int:
         """The number of rows skipped so far because they failed to load."""
         return self._runner.skipped

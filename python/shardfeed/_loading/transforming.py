@@ -54,13 +54,13 @@ class WorkerJobRunner:
         self._tickets = [pool.submit(self._task, number) for number in range(len(pool.workers))]
 
     @staticmethod
-    def start(spec: TransformSpec, workers: Workers, feed: Feed) -> WorkerJobRunner | None:
-        """Start a Stream's transform workers, replacing any earlier ones. Return None if they cannot be started."""
+    def start(spec: TransformSpec, workers: Workers, feed: Feed) -> WorkerJobRunner:
+        """Start a Stream's transform workers, replacing any earlier ones."""
         connect = partial(_register_worker, feed)
         new_pool = partial(Pool, timeout=0, diagnostics=Diagnostics(spec.rank))  # 0 means no timeout
         worker_count = feed.table["workers"]
         pool = workers.start(spec, worker_count, connect, new_pool)
-        return None if pool is None else WorkerJobRunner(pool, [transform.name for transform in spec.transforms])
+        return WorkerJobRunner(pool, [transform.name for transform in spec.transforms])
 
     def is_open(self) -> bool:
         """Report whether the worker pool is still open. Individual workers may have died."""

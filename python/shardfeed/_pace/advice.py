@@ -68,6 +68,7 @@ class Setup:
     streams: bool = False  # whether the data is a Stream
     has_custom_dataset: bool = False  # whether the data is a map-style Dataset whose code the user can change
     collates_in_loop: bool = False  # whether collate_fn takes significant time in the main process
+    transforms_in_loop: bool = False  # whether a Stream's transform runs in the main process
     for_images: str = ""  # the fix to suggest if image processing dominates
     has_executor: bool = False  # whether the batches are built on a Dask cluster
     for_executor: str = ""  # how to give the loader an executor, or "" if it cannot use one

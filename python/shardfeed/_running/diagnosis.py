@@ -66,6 +66,8 @@ class Diagnosis:
             # shortfall. No prefetching can hide the time by which loading exceeds the actual training time.
             load_time = recent.steps * report.fetch / max(1, report.workers)
             report.shortfall = max(report.shortfall, min(1, recent.share(load_time - recent.work)))
+        if self._setup.transforms_in_loop:  # Go reports its own threads, which do not run the transform
+            report.workers = 0
         go_seconds = sum(go_stats[name] for name in STAGES)
         python_seconds = times.user + times.collated
         if self._setup.streams and go_seconds > python_seconds:

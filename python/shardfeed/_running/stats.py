@@ -10,6 +10,7 @@ Times.stats has diagnosis.py combine all this with the times of the reader proce
 
 from __future__ import annotations
 
+import math
 import multiprocessing.util
 import os
 import sys
@@ -22,6 +23,7 @@ from typing import Any, TypeVar
 
 from .._base.devices import is_cuda_in_use
 from .._base.hints import Json
+from .._base.warning import warn
 from .._imaging import Tally, describe
 from .._pace.advice import Setup
 from .._pace.meter import StepTimes
@@ -32,6 +34,8 @@ from .diagnosis import STAGES, Diagnosis
 
 _STALL = 0.1  # a wait that is still in progress is reported once it has lasted this many seconds
 _FIRST_REPORT = 60  # seconds until SHARDFEED_STATS prints its first full report
+_ADVICE_WAIT = 2.0  # the seconds that training must have waited, after its first batch, before a warning gives advice
+_MIN_RESTART_SHARE = 0.1  # restarting workers deserves a warning only if it takes this fraction of the time
 _UPPER_BOUND = " With CUDA, the wait is an upper bound, because the GPU may still be busy while the host waits."
 _READ_AHEAD_LINE = "\nread_ahead: {threads} threads per worker; {ready_share:.0%} of {reads} reads were ready in time"
 _EXECUTOR_LINE = "\nexecutor: {threads} threads in the cluster; {bytes_received:,} bytes received"
@@ -116,6 +120,8 @@ class Times:
         self.pacer = Pacer()
         self.runs_code = False  # set by the loader if Python builds the batches, rather than Go
         self._requested_at: float | None = None  # when the current wait began, or None if the loop is not waiting
+        self._has_new_workers = False  # whether batches() has started new workers for the current request
+        self._next_advice = _ADVICE_WAIT  # the wait at which is_advice_due is true again
         self.at_close: Stats | None = None  # the final statistics, which a Loader stores here when it closes
 
         # The state of the reports that SHARDFEED_STATS prints.
@@ -162,6 +168,11 @@ class Times:
             self.pacer.add_work(now - delivered_at)
         return now
 
+    def note_new_workers(self) -> None:
+        """Record that batches() starts workers for an epoch, so that the current wait counts as one between epochs."""
+        self.pacer.flush()
+        self._has_new_workers = True
+
     def record_wait_for_reader(self, seconds: float) -> None:
         """Record that `seconds` of the current wait were spent waiting for a batch that Go builds."""
         self.pacer.latest.blocked += seconds
@@ -172,7 +183,8 @@ class Times:
         self._requested_at = None
         self.wait += now - requested_at
         self.batches += 1
-        self.pacer.add_step(now - requested_at, is_first)
+        self.pacer.add_step(now - requested_at, is_first or self._has_new_workers)
+        self._has_new_workers = False
         if self._delayed_report is not None and self.wait + self.work >= _FIRST_REPORT:
             report = self._delayed_report()  # None if the function has been garbage collected
             self._delayed_report = None
@@ -191,6 +203,35 @@ class Times:
             self.wait += waited
             if is_recent:
                 self.pacer.latest.wait += waited
+
+    def is_advice_due(self) -> bool:
+        """Report whether to check if other worker options would help. That is true whenever the wait has doubled."""
+        start = self.pacer.meter.start
+        if start is None or self.wait - start.wait < self._next_advice:
+            return False
+        self._next_advice = 2 * (self.wait - start.wait)
+        return True
+
+    def advise_once(self, message: str) -> None:
+        """Issue a warning with advice about the worker options, and give no further advice for this loader."""
+        self._next_advice = math.inf
+        warn(message)
+
+    def advise_persistent_workers(self) -> None:
+        """Warn if training has waited mostly for workers to start in each epoch."""
+        meter = self.pacer.meter
+        if not self.pacer.workers or meter.start is None:
+            return
+        # Persistent workers would also have to wait for the sampler, and to build the epoch's first batch.
+        restarting = meter.gaps.wait - meter.gaps.sampling - meter.gaps.load_time * self.pacer.workers
+        wait = self.wait - meter.start.wait
+        share = restarting / (wait + self.work)
+        if restarting > wait / 2 and share >= _MIN_RESTART_SHARE:
+            self.advise_once(
+                f"Training spent {share:.0%} of its time waiting for new workers to start in each epoch. To keep the "
+                "workers, set persistent_workers=True. They may then miss changes that your program makes to the "
+                "Dataset or its settings between epochs."
+            )
 
     def stats(self, setup: Setup, go_stats: Json | None = None) -> Stats:
         """Build the result of loader.stats(). go_stats comes from the reader process, and is None for a DataLoader."""

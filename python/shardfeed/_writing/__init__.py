@@ -22,8 +22,8 @@ How a row is written
 
 write() (write.py) validates the destination (target.py) and wraps the data in Rows (rows.py), which can produce
 any range of source rows. There is a WriteSource (source.py) for each kind of data: files, arrays, tables, lists,
-map-style Datasets and other iterables. If files have to be read or user code has to run, Rows uses a Loader and
-its workers, through _loading/stepper.py.
+map-style Datasets and other iterables. If files have to be read or user code has to run, Rows uses a Loader,
+through _loading/stepper.py. Unless num_workers is set, the calling process does the work of the "worker" below.
 
 A worker calls the transform and marks the values that are unchanged from the source (_transforms/values/copies.py).
 The Loader's collate function is an Encoder (encoder.py), which turns the results into a block. Each column of a
@@ -43,9 +43,8 @@ The route that unchanged values take depends on the source:
 
 Each row is seeded with its index in the source. The output therefore does not depend on the number of workers or
 parts, or on whether the write was resumed, unless the transform is stateful. The workers monitor the transform's
-variables (_transforms/state_checks/stateful.py), because the transform is stateful if one keeps changing. If
-num_workers is not set, job.py then stops the workers, and continues with a single new one. That worker first
-transforms the stored rows again, to build its state. If its results differ from them, the part starts over. Wherever
+variables (_transforms/state_checks/stateful.py), because the transform is stateful if one keeps changing. A resumed
+write without workers first transforms the stored rows again, to rebuild that state (probes.restore_state). Wherever
 the rows remain split among workers, tasks or calls, write() warns.
 
 Parts and resuming

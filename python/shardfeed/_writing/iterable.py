@@ -19,7 +19,7 @@ class SequentialRows:
     """Reads row ranges from an iterable, in the current process.
 
     The most recent block of rows is buffered, because verifying a resumed write may read past the resume position.
-    Requesting a range that starts before that block restarts the iterable, unless keep_first_rows() has kept the rows.
+    Requesting a range that starts before that block restarts the iterable.
     """
 
     def __init__(self, data: Iterable[object], length: int | None) -> None:
@@ -28,17 +28,6 @@ class SequentialRows:
         self._rows: Iterator[object] = self._iter_rows()
         self._next_row = 0  # index of the row that _rows yields next
         self._last_block: list[Any] = []  # the most recent block, which ends just before _next_row
-        self._kept: list[Any] = []  # all rows read so far, unless there have been more than _max_kept
-        self._max_kept = 0
-
-    def keep_first_rows(self, count: int) -> None:
-        """Keep the rows that are read, so that they can be read again, until there are more than `count` of them."""
-        self._max_kept = max(self._max_kept, count)
-
-    @property
-    def can_rewind(self) -> bool:
-        """Whether all rows so far can be read again without restarting the iterable."""
-        return self._next_row <= len(self._kept)
 
     @cached_property
     def head(self) -> list[Any]:
@@ -50,9 +39,7 @@ class SequentialRows:
     def read(self, span: range) -> Generator[tuple[range, list[Any]]]:
         """Yield the rows in `span` one block at a time, as (row indices, rows) pairs."""
         first = span.start
-        if first < self._next_row and self.can_rewind:
-            self._rows, self._next_row = chain(self._kept[first : self._next_row], self._rows), first
-        elif first < self._next_row - len(self._last_block):
+        if first < self._next_row - len(self._last_block):
             # Only a multi-part write rewinds this far, and its data can be iterated again.
             self._rows, self._next_row = self._iter_rows(), 0
         elif first < self._next_row:
@@ -67,10 +54,6 @@ class SequentialRows:
         while rows := list(islice(self._rows, min(BLOCK_ROWS, span.stop - self._next_row))):
             positions = range(self._next_row, self._next_row + len(rows))
             self._next_row, self._last_block = positions.stop, rows
-            if positions.stop > self._max_kept:
-                self._kept = []
-            elif positions.start == len(self._kept):
-                self._kept += rows
             yield positions, rows
 
     def close(self) -> None:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import sys
 import time
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable
 from contextlib import closing, suppress
 from datetime import timedelta
 from pathlib import Path
@@ -15,24 +15,10 @@ from .._options.sequences import is_sequence
 from .block import Block
 from .iterable import NO_END
 from .migrate import warn_of_recomputing
-from .pace import MAX_BLOCK_ROWS
-from .probes import (
-    ProbeRecord,
-    reproduces_first_block,
-    verify_other_parts,
-    verify_part,
-    warn_if_stateful,
-    warn_of_one_worker,
-    warn_unverified,
-)
+from .probes import ProbeRecord, restore_state, verify_other_parts, verify_part, warn_if_stateful, warn_unverified
 from .program import BLOCK_ROWS, WriterSession, Overtaken, SubprocessSession
 from .rows import Rows
-from .segments import Segment
 from .target import StatusWatcher, is_url
-
-
-class _StartOver(Exception):
-    """Raised if several workers have written rows that differ from those of a stateful transform in one process."""
 
 
 def run(
@@ -110,7 +96,6 @@ class _Attempt:
         self._resume, self._is_task = resume, is_task
         self._expected = range(rows.length or 0)[span.start : span.stop]
         self._has_started = False  # whether this attempt has started sending rows
-        self._may_start_over = True  # whether this attempt has written all stored rows, and so may delete them
 
     def finish(self, job: dict[str, Any] | None) -> int:
         """Write the part to completion, and return its row count.
@@ -120,9 +105,6 @@ class _Attempt:
         while True:
             try:
                 return self._run(job)
-            except _StartOver:
-                assert job is not None  # a write with a transform saves its progress
-                self._discard_part(job)
             except Overtaken:
                 if job is None:
                     raise
@@ -155,10 +137,9 @@ class _Attempt:
             writer = _PartWriter(self._rows, session)
             if job is not None:
                 with closing(ProgressLine(None, 0, self._is_task)) as progress:
-                    writer.load_and_verify(self._part_row_range.start, progress)
+                    writer.load_and_verify(self._part_row_range.start, progress, self._is_task)
             if self._rows.earlier.must_recompute:  # the Go process has accepted the settings
                 warn_of_recomputing(self._path)
-            self._may_start_over = self._may_start_over and not writer.used
             try:
                 if not writer.done:
                     self._has_started = True
@@ -176,70 +157,24 @@ class _Attempt:
     def _send_blocks(self, writer: _PartWriter, progress: ProgressLine) -> None:
         """Send the rows that are not stored yet to the Go writer.
 
-        Unless the caller has set num_workers, a transform that turns out to be stateful continues in one worker. Warn
-        if it is stateful and the rows remain split among several processes or calls.
+        Warn if the transform is stateful, and the rows are split among several processes or calls.
         """
         rows = self._rows
-        if not writer.restores_state:
-            rows.is_partial = rows.is_partial or writer.used > 0
-            rows.keep_first_rows(0)
-            if self._send_until_stateful(writer, progress):
-                return
-        if not rows.has_one_worker and rows.workers > 1 and rows.diagnostics.finding.variable:
-            warn_of_one_worker(rows.diagnostics)
-        rows.has_one_worker, rows.is_partial = True, self._part_row_range != range(NO_END)
-        rows.keep_first_rows(writer.used)
-        replayed = writer.segments_to_replay(self._part_row_range.start)
-        with closing(rows.blocks(self._part_row_range[writer.used :], replayed)) as blocks:
-            if not writer.replay(replayed, blocks):
-                raise self._replay_error()
-            for block in blocks:
-                self._add(writer, block, progress)
-        self._warn_if_state_is_split()
-
-    def _send_until_stateful(self, writer: _PartWriter, progress: ProgressLine) -> bool:
-        """Send the remaining rows. Return False if the workers stopped, because one worker must transform all rows."""
-        rows = self._rows
-        is_parallel = False
+        if writer.used and not writer.has_restored_state:
+            rows.is_partial = True
         with closing(rows.blocks(self._part_row_range[writer.used :])) as blocks:
             for number, block in enumerate(blocks):
-                if number > 0 and rows.workers > 1 and not rows.has_one_worker:
-                    is_parallel = rows.is_partial = True  # from the second block on, no single worker sees all rows
-                if rows.diagnostics.finding.is_certain and rows.is_partial:
-                    if self._can_use_one_worker(writer):
-                        return False
+                if number > 0 and rows.workers > 1:
+                    rows.is_partial = True  # from the second block on, no single worker sees all rows
+                if rows.diagnostics.finding.is_certain:
                     self._warn_if_state_is_split()
-                self._add(writer, block, progress)
-        # If each worker had only one call, the finding is still uncertain.
-        if is_parallel and rows.diagnostics.finding.variable and self._can_use_one_worker(writer):
-            return False
-        self._warn_if_state_is_split()
-        return True
-
-    def _can_use_one_worker(self, writer: _PartWriter) -> bool:
-        """Return whether one worker may take over, after it has transformed the stored rows again."""
-        rows = self._rows
-        can_read_again = rows.iterable is None or rows.iterable.can_rewind
-        return rows.chooses_workers and not rows.has_one_worker and can_read_again and writer.is_reproducible
-
-    def _add(self, writer: _PartWriter, block: Block, progress: ProgressLine) -> None:
-        writer.add(self._part_row_range.start + writer.used, block)
-        progress.show(writer.used, max(0, writer.used - writer.rows))
+                writer.add(self._part_row_range.start + writer.used, block)
+                progress.show(writer.used, max(0, writer.used - writer.rows))
+        self._warn_if_state_is_split()  # if each worker had only one call, the finding is still uncertain
 
     def _warn_if_state_is_split(self) -> None:
         if self._rows.is_partial and not self._is_task:  # the driver warns for all tasks
             warn_if_stateful(self._rows.diagnostics)
-
-    def _replay_error(self) -> Exception:
-        """Return the exception to raise if the stored rows differ from those that one worker computes."""
-        if self._may_start_over:
-            self._may_start_over = False
-            return _StartOver()
-        return ValueError(
-            f"The rows stored for {self._path} differ from those that the transform returns in one process, because "
-            f"it keeps state in {self._rows.diagnostics.finding.variable!r}. Call write() with resume=False and "
-            "num_workers=0 to start over. In object storage, delete the output prefix first."
-        )
 
 
 def _parse_part(part: object) -> tuple[int, int]:
@@ -285,11 +220,10 @@ class _PartWriter:
         self.done = False
         self.failure_marker = ""  # file to create after an exception, to distinguish a failure from a kill
         self._record: ProbeRecord | None = None  # None if the write doesn't save progress
-        self.is_reproducible = True  # False if a new worker can't reproduce the rows of earlier calls
-        self.restores_state = False  # whether a stateful transform must see the rows of earlier calls again
+        self.has_restored_state = False  # whether the transform has processed the rows of earlier calls again
         self._has_warned = False
 
-    def load_and_verify(self, first_row: int, progress: ProgressLine) -> None:
+    def load_and_verify(self, first_row: int, progress: ProgressLine, is_task: bool) -> None:
         """Load the progress of earlier runs, and verify that this process reproduces their output.
 
         The Go process supplies block checksums for this part and, if there is one, for one other part. `first_row`
@@ -304,11 +238,17 @@ class _PartWriter:
         if not self.done:
             record.truncate(first_row + self.used, self._source)
         stored = range(first_row, first_row + self.used)
-        unverified = verify_part(self._source, record, stored, status, lambda done: progress.show(done, 0, "verified "))
-        if self.used and not self.done and self._source.chooses_workers:
-            self._plan_state_restore(record, "state" in unverified)
-        if self.restores_state:
-            unverified.discard("state")
+
+        def show_progress(done: int) -> None:
+            progress.show(done, 0, "verified ")
+
+        # The tasks of an executor may share a process, and with it the transform's state.
+        if not self.done and not is_task:
+            self.has_restored_state = restore_state(self._source, record, stored, status["dir"], show_progress)
+        if self.has_restored_state:
+            unverified = set() if record.has_checksums_for(stored) else record.changes(self._source)
+        else:
+            unverified = verify_part(self._source, record, stored, status, show_progress)
         kept_output = f"the {self.rows} rows" if unverified else "the other parts"
         unverified |= verify_other_parts(self._source, others, status["dir"])
         if unverified:
@@ -317,43 +257,6 @@ class _PartWriter:
         record.update_fingerprints(self._source)
         self._record = record
         self._session.send_json({})
-
-    def _plan_state_restore(self, record: ProbeRecord, output_varies: bool) -> None:
-        """Set is_reproducible and restores_state for a part that has stored rows."""
-        rows = self._source
-        can_read_again = rows.iterable is None
-        self.is_reproducible = can_read_again and (not output_varies or reproduces_first_block(rows, record))
-        self.restores_state = self.is_reproducible and (record.is_stateful or rows.diagnostics.finding.is_certain)
-        if record.is_stateful and not self.is_reproducible:
-            rows.has_one_worker = True
-
-    def segments_to_replay(self, first_row: int) -> list[Segment]:
-        """Return segments that contain each stored source row exactly once.
-
-        If the recorded segments don't, as after a kill, the result is a single segment without a checksum.
-        """
-        recorded = self._record.segments if self._record else []
-        starts, stops = [each.first for each in recorded], [each.span.stop for each in recorded]
-        if [*starts, first_row + self.used] == [first_row, *stops]:
-            return list(recorded)
-        return [Segment(first_row, self.used, MAX_BLOCK_ROWS, "")] if self.used else []
-
-    def replay(self, segments: Sequence[Segment], blocks: Iterator[Block]) -> bool:
-        """Consume the blocks of segments_to_replay(), and return whether they match the stored rows."""
-        assert self._record is not None
-        with closing(ProgressLine(self.used, 0)) as progress:
-
-            def show(done: int) -> None:
-                progress.show(done, 0, "recomputed ")
-
-            if all(segment.hash for segment in segments):
-                return self._record.find_mismatch(self._source, segments, blocks, show) is None
-            used = rows = 0
-            while used < self.used and (block := next(blocks, None)) is not None:
-                self._source.digest(block, drop=True)  # frees the block
-                used, rows = used + block.used, rows + block.rows
-                show(used)
-            return (used, rows) == (self.used, self.rows)
 
     def add(self, first_row: int, block: Block) -> None:
         """Send a block to the Go writer, after the checksums with which a resumed write verifies it.

@@ -17,6 +17,7 @@ from typing import Any, NamedTuple
 from .._base.warning import warn
 from .block import Block
 from .fingerprint import spaced_indices
+from .pace import MAX_BLOCK_ROWS
 from .program import BLOCK_ROWS
 from .rows import Rows, WriteDiagnostics
 from .segments import Segment, covers, find_mismatch
@@ -31,11 +32,7 @@ ShowProgress = Callable[[int], object]  # is called with the number of source ro
 _STATEFUL_ADVICE = (
     " State is not shared between workers, tasks, parts or resumed calls, so deduplication can miss duplicates, "
     "counters can repeat, and buffered rows can be lost. If this affects your transform, delete the output and write "
-    "it in a single call with num_workers=0 and without executor or part."
-)
-_ONE_WORKER_ADVICE = (
-    " write() therefore runs the transform in one process. If the variable is only a cache or a statistic, set "
-    "num_workers to use more."
+    "it in a single call without num_workers, executor or part."
 )
 
 
@@ -124,7 +121,7 @@ class ProbeRecord:
         probe = Probe(first, block.used, rows.digest(block))
         if rows.records_segments:
             self._extend_segment(probe, block.size_limit)
-        if not self.is_stateful and rows.diagnostics.finding.is_certain and (rows.has_one_worker or rows.workers < 2):
+        if not self.is_stateful and rows.diagnostics.finding.is_certain and rows.workers < 2:
             self.is_stateful, self._encoded = True, ""
         if not (is_due or is_main):
             return True
@@ -158,6 +155,23 @@ class ProbeRecord:
         spans = [segment.span for segment in self.segments]
         return bool(spans) and covers(spans, range(stored.start, max(stored.stop, spans[-1].stop)))
 
+    def segments_to_replay(self, stored: range) -> list[Segment]:
+        """Return segments that contain each source row in `stored` exactly once.
+
+        After a kill, a segment may extend beyond the rows that were stored. It is then shortened, and has no checksum.
+        """
+        if not self.segments or self.segments[0].first != stored.start:
+            return [Segment(stored.start, len(stored), MAX_BLOCK_ROWS, "")]
+        stops = [segment.first for segment in self.segments[1:]] + [stored.stop]
+        return [
+            segment if segment.span.stop == stop else segment._replace(rows=stop - segment.first, hash="")
+            for segment, stop in zip(self.segments, stops)
+        ]
+
+    def has_checksums_for(self, stored: range) -> bool:
+        """Return whether restore_state compares every source row in `stored` with a checksum."""
+        return all(segment.hash for segment in self.segments_to_replay(stored))
+
     def find_mismatch(
         self, rows: Rows, segments: Sequence[Segment], blocks: Iterable[Block], show_progress: ShowProgress
     ) -> range | None:
@@ -181,6 +195,27 @@ class ProbeRecord:
     def changes(self, rows: Rows) -> set[str]:
         """Return the names of the recorded fingerprints that differ from the current ones in `rows`."""
         return {name for name, value in self.fingerprints.items() if rows.fingerprints.get(name) != value}
+
+
+def restore_state(rows: Rows, record: ProbeRecord, stored: range, folder: str, show_progress: ShowProgress) -> bool:
+    """Rebuild a stateful transform's state, by transforming the source rows in `stored` again in this process.
+
+    Return whether that was done. Raise ValueError if the results differ from the stored rows. Call this before any
+    other check, because each call of the transform changes its state.
+    """
+    if record.main is None or not stored or not rows.transforms_in_this_process:
+        return False
+    may_be_stateful = record.is_stateful or len(stored) <= BLOCK_ROWS  # one batched call does not reveal state
+    if not may_be_stateful:
+        return False
+    segments = record.segments_to_replay(stored)
+    with closing(rows.recompute_segments(segments, in_one_process=True)) as blocks:
+        mismatch = record.find_mismatch(rows, segments, blocks, show_progress)
+    if mismatch is None:
+        return True
+    if mismatch == record.main.span and not record.changes(rows):
+        return False  # the output may differ on every call, as with timestamps, which verify_part finds out
+    raise _changed_rows_error(rows, mismatch, folder, "in the previous run")
 
 
 def verify_part(
@@ -232,6 +267,8 @@ def verify_other_parts(rows: Rows, records: Sequence[ProbeRecord], folder: str, 
     for record in records:
         if record.main is None:
             continue
+        if record.is_stateful and rows.transforms_in_this_process and not is_join:
+            continue  # the other part's rows would change the state before this part is written
         changes = record.changes(rows)
         if (
             is_join
@@ -257,11 +294,6 @@ def is_repeatable(rows: Rows, probe: Probe) -> bool:
     except Exception:  # the transform may raise on a row that it has already seen
         return False
     return len({block.hash for block in blocks}) == 1 and blocks[0].rows > 0
-
-
-def reproduces_first_block(rows: Rows, record: ProbeRecord) -> bool:
-    """Return whether a new worker reproduces the first stored rows, unlike one with its own random generator."""
-    return record.main is not None and _recompute_hashes(rows, [record.main]) == [record.main.hash]
 
 
 def _verify_segments(rows: Rows, record: ProbeRecord, folder: str, when: str, show_progress: ShowProgress) -> bool:
@@ -331,8 +363,8 @@ def _verify_probes(
 def _changed_rows_error(rows: Rows, span: range, folder: str, when: str) -> ValueError:
     variable = rows.diagnostics.finding.variable
     advice = (
-        f" If the transform keeps state in {variable!r}, for example to drop duplicates, write the data in a single "
-        "call with num_workers=0."
+        f" If the transform keeps state in {variable!r}, for example to drop duplicates, reset that variable or "
+        "restart the program before you resume, and do not use num_workers, executor or part."
     )
     return ValueError(
         f"Directory {folder} contains rows from a different write. The transform or the source has changed: rows "
@@ -346,11 +378,6 @@ def warn_if_stateful(diagnostics: WriteDiagnostics) -> None:
     if diagnostics.finding.variable and not diagnostics.has_warned:
         diagnostics.has_warned = True
         warn(diagnostics.finding.warning("The transform") + _STATEFUL_ADVICE)
-
-
-def warn_of_one_worker(diagnostics: WriteDiagnostics) -> None:
-    """Explain why write() does not use all cores."""
-    warn(diagnostics.finding.warning("The transform") + _ONE_WORKER_ADVICE)
 
 
 def warn_unverified(unverified: set[str], kept: str, diagnostics: WriteDiagnostics) -> None:

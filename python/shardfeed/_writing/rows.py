@@ -1,9 +1,8 @@
-"""Read row ranges from a source, run the transform in a Loader's workers, and encode the results."""
+"""Read row ranges from a source, run the transform through a Loader, and encode the results."""
 
 from __future__ import annotations
 
 import os
-import sys
 from base64 import b64encode
 from collections import deque
 from collections.abc import Callable, Generator, Iterable, Sequence
@@ -11,6 +10,7 @@ from contextlib import AbstractContextManager, closing, nullcontext
 from dataclasses import dataclass, field
 from functools import cached_property, partial
 from hashlib import blake2b
+from time import perf_counter
 from typing import Any, NamedTuple
 
 from .._base.system import is_unix
@@ -43,7 +43,11 @@ _SizedSpan = tuple[range, Callable[[], int]]  # source rows, and a function that
 
 _HAS_LOADER = is_unix()
 _PREFETCH = 4  # blocks per worker
-_KEPT_BLOCKS = _PREFETCH + 3  # blocks per worker to keep from an iterable; two calls reveal most stateful transforms
+_SLOW_SECONDS = 10.0  # the time in the user's code after which write() advises num_workers
+_SLOW_WARNING = (
+    "write() spends most of its time in your Dataset or transform, which runs in the calling process. To run it in "
+    "parallel in worker processes, set num_workers. To silence this warning, set num_workers=0."
+)
 _SEED_WARNING = (
     "The Dataset uses random numbers, but write() seeds each row from its index and ignores torch.manual_seed and "
     "numpy.random.seed, so every write produces the same values. To vary them, pass a different seed each time, for "
@@ -85,7 +89,6 @@ class Rows:
 
     task_lock: AbstractContextManager[object] = nullcontext()  # held while the user's code may run in this process
     is_partial = False  # whether other processes or calls transform some of the rows
-    has_one_worker = False  # whether a single worker transforms all rows, because the transform is stateful
 
     def __init__(
         self,
@@ -100,6 +103,7 @@ class Rows:
         earlier: EarlierJob = NO_EARLIER_JOB,
     ) -> None:
         self._names, self._transform, self._workers, self._seed = names, transform, workers, seed
+        self._may_advise_workers = workers is None
         self._has_identity = identity is not None
         self.worker_hash = ""  # result of hash_code(); only set in an executor task
         self.diagnostics = WriteDiagnostics()
@@ -130,8 +134,6 @@ class Rows:
         self._encoder.tracking = source.tracking()
         self._encoder.mixed = {column["name"] for column in source.stored if column["kind"] in ("json", "value")}
         self._encoder.arrow = source.copy_source
-        if source.may_hold_file:
-            self._default_to_no_workers()
         if transform is None and not names and identity is None:
             _warn_if_file_paths(source.head())
 
@@ -152,31 +154,15 @@ class Rows:
             return str(self._stepper.calls().call({"Digest": {"Block": block.held_id, "Drop": drop}}))
         return blake2b(block.data[block.hash_offset :].data, digest_size=8).hexdigest()
 
-    def _default_to_no_workers(self) -> None:
-        """Default to num_workers=0, because forked workers would share any file that the source has open.
-
-        There are two exceptions: resumable writes, and map-style Datasets in programs that import torch, which are
-        probably designed for multiprocess loading.
-        """
-        if self._workers is not None or self.saves_progress:
-            return
-        if isinstance(self._source.data, Iterable) or "torch" not in sys.modules:
-            self._workers = 0
-
     @property
     def workers(self) -> int:
         """The number of worker processes, or 0 if no Loader has been created."""
         return self._loader.num_workers if "_loader" in vars(self) else 0
 
     @property
-    def chooses_workers(self) -> bool:
-        """Whether a transform runs in workers, and the caller has left their number to write()."""
-        return self.has_transform and self._workers is None and self._stepper.uses_workers
-
-    def keep_first_rows(self, written: int) -> None:
-        """Keep an iterable's first rows, so that a stateful transform can start again after `written` source rows."""
-        if self.iterable is not None and self.chooses_workers:
-            self.iterable.keep_first_rows(written + _KEPT_BLOCKS * BLOCK_ROWS * self.workers)
+    def transforms_in_this_process(self) -> bool:
+        """Whether there is a transform that runs without workers, so that each call can change its variables."""
+        return self.has_transform and not self._workers
 
     def _worker_times(self) -> StepTimes:
         """Return the time spent on all blocks so far. A write has no training steps, so the Pacer never resets it."""
@@ -251,8 +237,7 @@ class Rows:
             collate_rows=self._collator,
             num_workers=self._workers,
             prefetch_factor=_PREFETCH,
-            worker_init_fn=_disable_tokenizer_threads,
-            persistent_workers=False,
+            worker_init_fn=_disable_tokenizer_threads if self._workers else None,  # it would ask for workers
             **options,
         )
 
@@ -260,15 +245,11 @@ class Rows:
     def _stepper(self) -> Stepper:
         return self._loader._stepper()
 
-    def blocks(self, span: range, replayed: Sequence[Segment] = ()) -> Generator[Block]:
-        """Yield encoded blocks for the source rows in `span`, which may extend past the end of the data.
-
-        The blocks of the segments in `replayed` come first, and are computed by the same workers.
-        """
+    def blocks(self, span: range) -> Generator[Block]:
+        """Yield encoded blocks for the source rows in `span`, which may extend past the end of the data."""
         sizer = BlockSizer()
-        spans = [_with_limit(segment.span, segment.size_limit) for segment in replayed]
-        spans.append((span, sizer.size_limit) if self._source.is_file_based else _with_limit(span, BLOCK_ROWS))
-        with closing(self._generate_blocks(spans, False)) as blocks:
+        sized_span = (span, sizer.size_limit) if self._source.is_file_based else _with_limit(span, BLOCK_ROWS)
+        with closing(self._generate_blocks([sized_span], False)) as blocks:
             for block in blocks:
                 sizer.note(min(block.rows, block.used), self.workers, self._worker_times())
                 if block.images is not None:
@@ -312,7 +293,7 @@ class Rows:
                 )
             return
         limits: deque[int] = deque()  # the size limits of the blocks that the workers are computing
-        with closing(self._encode_rows(spans, in_one_process or self.has_one_worker, limits)) as blocks:
+        with closing(self._encode_rows(spans, in_one_process, limits)) as blocks:
             while True:
                 with self.task_lock:
                     positions, block = next(blocks, ((), None))
@@ -334,7 +315,7 @@ class Rows:
             for positions, rows in read:
                 yield positions, self._encoder(rows)
         elif self._transform is None and not isinstance(source, CountedFiles) and not _HAS_LOADER:
-            yield from without_loader.blocks(source.indexed, ranges, self._encoder, self._workers, self._seed or 0)
+            yield from without_loader.blocks(source.indexed, ranges, self._encoder, self._workers or 0, self._seed or 0)
         else:
             with closing(self._encode_with_loader(spans, in_one_process, limits)) as steps:
                 yield from self._collator.finalize(steps) if isinstance(self._collator, ResultEncoder) else steps
@@ -356,6 +337,7 @@ class Rows:
             try:
                 for step, block in blocks:
                     self.diagnostics.finding = max(self.diagnostics.finding, stepper.finding)
+                    self._advise_workers()
                     yield self._source.row_numbers(step), block
             except RuntimeError as error:
                 if isinstance(error.__cause__, StopIteration):  # Python's default message omits the row
@@ -364,6 +346,16 @@ class Rows:
                         f"default: {error.__cause__}"
                     ) from error.__cause__
                 raise
+
+    def _advise_workers(self) -> None:
+        """Warn once if the user's code takes most of the time, and is stateless, so that workers could share it."""
+        runs_user_code = self.has_transform or self._source.runs_user_code
+        if not (self._may_advise_workers and runs_user_code) or self.diagnostics.finding.variable:
+            return
+        times = self._loader._times
+        if times.user > max(_SLOW_SECONDS, (perf_counter() - times.created_at) / 2):
+            self._may_advise_workers = False
+            warn(_SLOW_WARNING)
 
     def _steps(self, spans: Sequence[_SizedSpan], limits: deque[int]) -> Generator[Step]:
         """Yield the Loader's steps for `spans`, and append to `limits` the size limit with which each was read."""

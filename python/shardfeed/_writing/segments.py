@@ -49,6 +49,7 @@ def find_mismatch(
 
     `blocks` yields the source row count and checksum of each recomputed block. It is not read beyond the last segment.
     `samples` has the checksums of some single blocks, which reveal a change sooner, and locate it more precisely.
+    They are the only check for a segment without a checksum.
     `on_progress` is called with the number of source rows compared so far. Raise ValueError if `blocks` ends early.
     """
     compared = 0
@@ -67,6 +68,6 @@ def find_mismatch(
             recomputed = recomputed.extended(rows, block_hash)
             compared += rows
             on_progress(compared)
-        if recomputed != segment:
+        if segment.hash and recomputed != segment:
             return segment.span
     return None

@@ -54,7 +54,6 @@ class WriteSource:
     is_file_based = False  # whether the data consists of files that the Go process reads
     in_memory = False  # whether all rows are in this process's memory
     runs_user_code = False  # whether reading a row may run user code
-    may_hold_file = False  # whether the data may have an open file, which forked workers would share
     changes_images = False  # whether reading may alter the stored images
     first = 0  # index of the first row in the full dataset, if the data is a slice of it
     skip_bad = 0  # maximum number of rows for which the transform may fail

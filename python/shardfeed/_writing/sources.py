@@ -203,7 +203,6 @@ class ArrowTableSource(_ArrowBackedSource):
     """The WriteSource for in-memory data that can be converted to an Arrow table, such as a DataFrame."""
 
     in_memory = True
-    may_hold_file = True
 
     def __init__(self, data: Any, options: SourceOptions) -> None:
         from . import arrow, arrow_rows
@@ -227,7 +226,6 @@ class HuggingFaceSource(_ArrowBackedSource):
     """The WriteSource for a Hugging Face datasets.Dataset."""
 
     runs_user_code = True
-    may_hold_file = True
 
     def __init__(self, data: datasets.Dataset, options: SourceOptions) -> None:
         from .._data.huggingface import formatted
@@ -276,7 +274,6 @@ class MapStyleSource(WriteSource):
     """The WriteSource for a custom Dataset that defines __len__ and either __getitem__ or __getitems__."""
 
     runs_user_code = True
-    may_hold_file = True
 
 
 class IterableSource(WriteSource):

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import sys
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import Any
@@ -18,7 +17,7 @@ Encoder = Callable[[list[Any]], Block | RowError]
 
 
 def blocks(
-    data: Any, spans: Sequence[range], encoder: Encoder, workers: int | None, seed: int
+    data: Any, spans: Sequence[range], encoder: Encoder, workers: int, seed: int
 ) -> Iterator[tuple[range, Block | RowError]]:
     """Read and encode the rows in `spans`, returning an iterator of (row range, Block or RowError).
 
@@ -28,7 +27,7 @@ def blocks(
     reader = _BlockDataset(data, spans, encoder, seed)
     if workers == 0 or "torch" not in sys.modules:
         return (reader[number] for number in range(len(reader)))
-    count = min(workers or os.cpu_count() or 1, len(reader))
+    count = min(workers, len(reader))
     loader: Iterable[tuple[range, Block | RowError]] = sys.modules["torch"].utils.data.DataLoader(
         reader, None, num_workers=count, collate_fn=_identity
     )

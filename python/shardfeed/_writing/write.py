@@ -38,7 +38,7 @@ def write(
     data is one of these:
 
     - a path or URL that shardfeed.Dataset reads, or a list of the paths of tables;
-    - a shardfeed.Dataset, or a map-style Dataset of PyTorch. Worker processes read each row once;
+    - a shardfeed.Dataset, or a map-style Dataset of PyTorch, whose rows are each read once;
     - a shardfeed.Stream, whose rows are read once, in stored order, and go through its transform;
     - an iterable of rows. A row is a dict, or a tuple;
     - a dict of arrays or lists, one for each column, or a tuple of arrays;
@@ -61,9 +61,8 @@ def write(
         data: The rows.
         names: The names of columns if rows are tuples. The default is "0", "1", ...
         rows_per_shard: By default, shards have about 128 MiB.
-        num_workers: Processes that read a map-style Dataset and run the transform; 0
-            uses this process. The default is one for each core. With an executor, this
-            is for each task, and the default is 0.
+        num_workers: The number of processes that read a map-style Dataset and run the transform.
+            By default, and with 0, this process does that. With an executor, this is for each task.
         transform: A function from a row to a row, to None to drop it, or to a list or
             generator of rows. A list of numbers or arrays is the value of a single column,
             unless names has several. Or a dict of functions by column. The global generators
@@ -73,7 +72,8 @@ def write(
         part: (i, n) writes part i of n, and returns its number of rows. The folder appears
             when the last part is done.
         resume: Go on where an earlier call was killed or has failed. The source and the
-            options must be the same.
+            options must be the same. Without workers, a stateful transform processes the stored rows
+            again, which restores its state.
         seed: Selects the random numbers of the rows. The default is 0.
         executor: Runs the write as tasks: a Dask Client, a process pool, an executor of submitit,
             or anything else with submit(function, argument) whose result has result(). Its workers

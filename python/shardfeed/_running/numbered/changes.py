@@ -1,7 +1,8 @@
 """Make one call of batches() follow the changes that the program makes to a loader's objects between epochs.
 
 The call works with a copy of the samplers, and its workers with copies of the Dataset and the collator. If these are
-out of date at the start of an epoch, the prefetched batches are discarded and read again with new copies.
+out of date at the start of an epoch, the prefetched batches are discarded and read again with new copies. Workers that
+are not persistent start with new copies in each epoch anyway.
 """
 
 from __future__ import annotations
@@ -33,6 +34,7 @@ class ChangeCheck:
         prefetches: Whether an epoch's indices may be sampled before training reaches that epoch.
         code_in_workers: Returns the Dataset and the collator by name, or nothing if they run in this process, where
             changes take effect.
+        restarts_workers: Whether each epoch has new workers.
     """
 
     def __init__(
@@ -40,10 +42,12 @@ class ChangeCheck:
         copy_samplers: Callable[[], EpochSamplers | None],
         prefetches: bool,
         code_in_workers: Callable[[], Mapping[str, object]],
+        restarts_workers: bool,
     ) -> None:
         self._copy_samplers = copy_samplers
         self._prefetches = prefetches
         self._code_in_workers = code_in_workers
+        self._restarts_workers = restarts_workers
         self._code_watch: StaleCopyDetector | None = None  # None until the current workers deliver a batch
         self._first_epoch: int | None = None
         self._delivered = 0
@@ -72,6 +76,8 @@ class ChangeCheck:
         if self._code_watch is None:  # the workers have only now copied their objects
             self._code_watch = StaleCopyDetector.watch_code(self._code_in_workers)
         elif number_in_epoch < _CHECKED_BATCHES and epoch > self._first_epoch:
+            if self._restarts_workers and number_in_epoch == 0:  # only the samplers can be out of date
+                self._code_watch = StaleCopyDetector.watch_code(self._code_in_workers)
             self._restart_if_changed(is_late=number_in_epoch > 0)
         self._delivered += 1
 

@@ -45,9 +45,9 @@ from .stream_trials import ColumnDetector
 _KEPT_FAILURES = 64  # how many of the latest exceptions keep their tracebacks
 _MIN_ROWS_PER_DECODE = 16  # a transform rarely uses images if it decodes at most one per this many rows
 _STATEFUL_ADVICE = (
-    " Each worker has its own copy of this state, which is lost on resume, so the output is not reproducible. For "
-    "example, a deduplication filter misses some duplicates, or drops every row on the second pass over the data. "
-    "Run the transform once with shardfeed.write(..., num_workers=0), and stream the output instead."
+    " Each rank and each worker has its own copy of this state, which is lost on resume, so the output is not "
+    "reproducible. For example, a deduplication filter misses some duplicates, or drops every row on the second pass "
+    "over the data. Run the transform once with shardfeed.write, without num_workers, and stream the output instead."
 )
 _TRIAL_ADVICE = (
     " The transform is also called twice on the first rows, because its output columns could not be detected in a "
