@@ -105,7 +105,13 @@ def augmented_loader(job: Job, native: bool) -> Iterator[Turn]:
     import shardfeed
 
     loader = shardfeed.Loader(
-        photos(job), BATCH, transform={"image": transform("augmented")}, native=native, pin_memory=should_pin()
+        photos(job),
+        BATCH,
+        transform={"image": transform("augmented")},
+        native=native,
+        num_workers=CORES,
+        persistent_workers=True,
+        pin_memory=should_pin(),
     )
     check = partial(check_native, loader, check_augmented) if native else check_augmented
     return check_and_measure(job, image_label_pairs(epochs(loader)), BATCH, "images", check)

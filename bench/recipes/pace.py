@@ -208,7 +208,7 @@ def no_files(job: Job, folder: Path) -> None:
 slow_samples = partial(loop, lambda folder: data.Numbers(data.sleep_unevenly), steps=160, pause=0.04)
 short_epochs = partial(loop, lambda folder: data.Numbers(data.sleep_for(0.005), EPOCH_STEPS), steps=3 * EPOCH_STEPS)
 SLOW_SAMPLES = {
-    "shardfeed": slow_samples(LOADER, warm=4),
+    "shardfeed": slow_samples(LOADER, warm=4, persistent_workers=True),
     'shardfeed DataLoader with "auto"': slow_samples(SHARDFEED, warm=4, workers="auto"),
     f"shardfeed DataLoader with {WORKERS} workers": slow_samples(SHARDFEED),
     "DataLoader": slow_samples(TORCH),
@@ -217,8 +217,8 @@ SLEEPING = io_bound_loops(lambda folder: data.Numbers(data.sleep_for(0.015)))
 OPENING = io_bound_loops(data.CustomImages, size=data.IMAGE_BATCH, check=data.check_images)
 SHORT_EPOCHS = {
     "shardfeed": short_epochs(LOADER, overlap_epochs=True),
-    "shardfeed without overlap_epochs": short_epochs(LOADER),
-    "shardfeed DataLoader with batches()": short_epochs(SHARDFEED, by_number=True),
+    "shardfeed without overlap_epochs": short_epochs(LOADER, persistent_workers=True),
+    "shardfeed DataLoader with batches()": short_epochs(SHARDFEED, by_number=True, persistent_workers=True),
     "shardfeed DataLoader without batches()": short_epochs(SHARDFEED, persistent_workers=True),
     "DataLoader": short_epochs(TORCH, persistent_workers=True),
 }

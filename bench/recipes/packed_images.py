@@ -92,10 +92,11 @@ def measure_shardfeed(packs: bool, job: Job) -> Iterator[Turn]:
     import shardfeed
 
     stream = shardfeed.Stream(chats(job), process)
+    options: dict[str, Any] = {"num_workers": CORES, "persistent_workers": True, "pin_memory": should_pin()}
     loader = (
-        shardfeed.Loader(stream.pack(LENGTH, keep=KEEP), ROWS, pin_memory=should_pin())
+        shardfeed.Loader(stream.pack(LENGTH, keep=KEEP), ROWS, **options)
         if packs
-        else shardfeed.Loader(stream, CHATS, collate_rows=pad_and_collate, pin_memory=should_pin())
+        else shardfeed.Loader(stream, CHATS, collate_rows=pad_and_collate, **options)
     )
     return measure_tokens(job, epochs(loader))
 

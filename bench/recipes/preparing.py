@@ -211,7 +211,7 @@ def peak_memory(source: Path, copies: int, transform: Callable[[Row], Any], job:
     watcher = threading.Thread(target=watch)
     watcher.start()
     try:
-        shardfeed.write(folder / "out", shardfeed.Stream(folder / "in"), transform=transform)
+        shardfeed.write(folder / "out", shardfeed.Stream(folder / "in"), transform=transform, num_workers=CORES)
     finally:
         done.set()
         watcher.join()

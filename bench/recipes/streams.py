@@ -79,7 +79,8 @@ def packed_stream(
     import shardfeed
 
     stream = shardfeed.Stream(path, partial(transform, tokenize), batched=True, columns=["score", "text"])
-    return shardfeed.Loader(stream.pack(LENGTH), BATCH, **options)
+    # For a Stream, "auto" starts one worker for each of the rank's cores.
+    return shardfeed.Loader(stream.pack(LENGTH), BATCH, num_workers="auto", persistent_workers=True, **options)
 
 
 def shardfeed_batches(job: Job, tokenize: Tokenize) -> Iterator[Any]:

@@ -52,7 +52,8 @@ def check(workload: str, batches: Iterable[Any]) -> None:
 def shardfeed_batches(job: Job, workload: str, workers: int = CORES) -> Iterator[Any]:
     from shardfeed import Loader
 
-    return epochs(Loader(dataset(job, workload), BATCH, num_workers=workers, pin_memory=should_pin()))
+    data = dataset(job, workload)
+    return epochs(Loader(data, BATCH, num_workers=workers, persistent_workers=workers > 0, pin_memory=should_pin()))
 
 
 def torch_loader_batches(job: Job, workload: str, workers: int) -> Iterator[Any]:

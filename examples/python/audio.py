@@ -22,6 +22,6 @@ def decode(row: dict[str, Any]) -> dict[str, Any]:
 
 
 if __name__ == "__main__":
-    loader = Loader(sys.argv[1], 4, transform=decode, pad={"wave": 0})
+    loader = Loader(sys.argv[1], 4, transform=decode, pad={"wave": 0}, num_workers=2)
     for batch in loader:
         print(batch["wave"].shape, "seconds:", (batch["length"] / batch["rate"]).tolist())

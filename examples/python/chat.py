@@ -35,6 +35,7 @@ def chats(path: str) -> Loader:
         8,
         transform=partial(tokenize, tokenizer),
         collate_rows=DataCollatorForSeq2Seq(tokenizer, pad_to_multiple_of=8),
+        num_workers=2,
     )
 
 

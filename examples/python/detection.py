@@ -54,7 +54,7 @@ if __name__ == "__main__":
     wide = dataset.column("width") > dataset.column("height")
     generator = torch.Generator()
     batches = Grouped(RandomSampler(dataset, generator=generator), wide.tolist(), 4)
-    loader = Loader(dataset, batch_sampler=batches, transform=with_target, collate_rows=as_lists)
+    loader = Loader(dataset, batch_sampler=batches, transform=with_target, collate_rows=as_lists, num_workers=2)
     for epoch in range(2):
         generator.manual_seed(epoch)  # so that a resume can replay the sampler
         for images, targets in loader:

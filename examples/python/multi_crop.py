@@ -23,6 +23,6 @@ def views(row: dict[str, Any]) -> dict[str, torch.Tensor]:
 
 
 if __name__ == "__main__":
-    loader = Loader(sys.argv[1], 8, transform=views)
+    loader = Loader(sys.argv[1], 8, transform=views, num_workers=2)
     for batch in loader:
         print(batch["large"].shape, batch["small"].shape)  # rows, views, channels, height, width

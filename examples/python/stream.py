@@ -51,7 +51,7 @@ def train(web: str, code: str, folder: Path, kill: bool) -> None:
 
     dist.init_process_group("gloo")
     rank, world = dist.get_rank(), dist.get_world_size()
-    loader = shardfeed.Loader(mixture(web, code), GLOBAL_BATCH // world)
+    loader = shardfeed.Loader(mixture(web, code), GLOBAL_BATCH // world, num_workers="auto")
     checkpoint = folder / "state.json"
     if checkpoint.exists():
         loader.load_state_dict(json.loads(checkpoint.read_text()))  # from any number of ranks

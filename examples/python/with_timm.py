@@ -20,9 +20,7 @@ from shardfeed import Loader
 GLOBAL_BATCH = 12
 
 
-def train(
-    photos: str, checkpoint: Path, architecture: str = "resnet18", size: int = 224, workers: int | None = None
-) -> None:
+def train(photos: str, checkpoint: Path, architecture: str = "resnet18", size: int = 224, workers: int = 4) -> None:
     augment = create_transform(
         size, is_training=True, auto_augment="rand-m9-mstd0.5", interpolation="random", re_prob=0.25
     )

@@ -75,7 +75,8 @@ def main() -> None:
         batch_size=job["Batch"], seed=job["Seed"], rank=job["Rank"], world_size=job["World"], num_workers=2, as_="numpy"
     )
     mixture = shardfeed.mix(job["Sources"], job["Weights"])
-    loader = shardfeed.Loader(mixture, order=job["Order"], transform={"data": to_array}, **options)
+    transform = {"data": to_array}
+    loader = shardfeed.Loader(mixture, order=job["Order"], transform=transform, persistent_workers=True, **options)
     validation = Validation(job, options)
     file = Path(job["Checkpoint"])
     step = 0
