@@ -73,7 +73,7 @@ class ProbeRecord:
         self._next_probe = 0
         # Rows that earlier releases stored are in no segment.
         self.segments = [Segment(*segment) for segment in stored.get("segments", ())]
-        self.is_stateful: bool = stored.get("stateful", False)  # whether one process ran a stateful transform
+        self.is_stateful: bool = stored.get("stateful", False)  # whether the transform was found to be stateful
         self._is_segment_open = False  # whether this attempt began the last segment
         self._tail = self.segments[-1:]  # the last segment as it is saved: see _extend_segment
         self._encoded = ""  # the start of to_json()'s result, or "" if it is out of date
@@ -121,7 +121,7 @@ class ProbeRecord:
         probe = Probe(first, block.used, rows.digest(block))
         if rows.records_segments:
             self._extend_segment(probe, block.size_limit)
-        if not self.is_stateful and rows.diagnostics.finding.is_certain and rows.workers < 2:
+        if not self.is_stateful and rows.diagnostics.finding.is_certain:
             self.is_stateful, self._encoded = True, ""
         if not (is_due or is_main):
             return True
@@ -209,7 +209,7 @@ def restore_state(rows: Rows, record: ProbeRecord, stored: range, folder: str, s
     if not may_be_stateful:
         return False
     segments = record.segments_to_replay(stored)
-    with closing(rows.recompute_segments(segments, in_one_process=True)) as blocks:
+    with closing(rows.recompute_segments(segments)) as blocks:
         mismatch = record.find_mismatch(rows, segments, blocks, show_progress)
     if mismatch is None:
         return True
@@ -306,7 +306,7 @@ def _verify_segments(rows: Rows, record: ProbeRecord, folder: str, when: str, sh
     # An earlier task or check in this process may already have modified the transform's state.
     if rows.diagnostics.finding.variable and not is_repeatable(rows, record.main):
         return False
-    with closing(rows.recompute_segments(record.segments, record.is_stateful)) as blocks:
+    with closing(rows.recompute_segments(record.segments)) as blocks:
         mismatch = record.find_mismatch(rows, record.segments, blocks, show_progress)
     if mismatch is not None:
         raise _changed_rows_error(rows, mismatch, folder, when)

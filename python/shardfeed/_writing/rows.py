@@ -263,9 +263,9 @@ class Rows:
         """Recompute previously written blocks for verification. `spans` contains each block's source rows."""
         return self._generate_blocks([_with_limit(span, MAX_BLOCK_ROWS) for span in spans], in_one_process)
 
-    def recompute_segments(self, segments: Sequence[Segment], in_one_process: bool) -> Generator[Block]:
+    def recompute_segments(self, segments: Sequence[Segment]) -> Generator[Block]:
         """Recompute all blocks of previously written segments for verification."""
-        return self._generate_blocks([_with_limit(each.span, each.size_limit) for each in segments], in_one_process)
+        return self._generate_blocks([_with_limit(each.span, each.size_limit) for each in segments], False)
 
     def _emit_image_warnings(self, messages: Iterable[str]) -> None:
         for message in sorted(set(messages) - self.diagnostics.image_warnings):

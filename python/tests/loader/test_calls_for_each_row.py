@@ -90,8 +90,13 @@ def test_loader_transforms_each_row_once(raw, transform, calls, workers):
     assert calls() == ONCE
 
 
-@pytest.mark.parametrize("workers", [0, 3])
-def test_resumed_write_transforms_first_block_twice(tmp_path, raw, transform, calls, monkeypatch, workers):
+FIRST_BLOCK_TWICE = {**dict.fromkeys(range(64), 2), **dict.fromkeys(range(128, ROWS), 1)}
+
+
+@pytest.mark.parametrize("workers, want", [(0, ONCE), (3, FIRST_BLOCK_TWICE)], ids=["restores", "verifies"])
+def test_resumed_write_restores_state_or_verifies_first_block(
+    tmp_path, raw, transform, calls, monkeypatch, workers, want
+):
     monkeypatch.setenv("FAIL_AT", "150")
     STATISTICS.clear()
     with pytest.raises(KeyError):
@@ -100,7 +105,7 @@ def test_resumed_write_transforms_first_block_twice(tmp_path, raw, transform, ca
     monkeypatch.delenv("FAIL_AT")
     STATISTICS.clear()  # simulate a new process
     write(tmp_path / "out", raw, transform=transform, num_workers=workers, resume=True)
-    assert calls() == {**dict.fromkeys(range(64), 2), **dict.fromkeys(range(128, ROWS), 1)}
+    assert calls() == want
 
 
 def test_second_write_part_rechecks_first_block(tmp_path, raw, transform, calls):

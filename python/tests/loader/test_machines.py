@@ -83,7 +83,7 @@ def test_workers_and_their_children_can_be_terminated():
         return program.wait(), os.waitstatus_to_exitcode(os.waitpid(pid, 0)[1])
 
     before = set(multiprocessing.active_children())
-    loader = Loader([0], collate_fn=terminate_children, as_="numpy", num_workers=1)
+    loader = Loader([0], collate_fn=terminate_children, as_="numpy", num_workers=1, persistent_workers=True)
     assert list(loader) == [(-signal.SIGTERM, -signal.SIGTERM)]
     [worker] = set(multiprocessing.active_children()) - before
     worker.terminate()  # multiprocessing does this at exit
@@ -97,7 +97,7 @@ import os, signal, sys, time, shardfeed
 if __name__ == "__main__":
     signal.signal(signal.SIGTERM, lambda *_: None)
     loaders = [
-        shardfeed.Loader(range(40), as_="numpy", num_workers=1, multiprocessing_context=method)
+        shardfeed.Loader(range(40), as_="numpy", num_workers=1, multiprocessing_context=method, persistent_workers=True)
         for method in ("spawn", "forkserver")
     ]
     passes = [iter(loader) for loader in loaders]
@@ -137,7 +137,7 @@ def test_sigterm_ends_job_only_if_no_handler_is_installed(tmp_path):
 
 
 STARTER = """
-import multiprocessing, os, sys, warnings
+import multiprocessing, os, sys
 multiprocessing.set_start_method("forkserver", force=True)  # as any use of the default does
 import shardfeed
 
@@ -147,10 +147,8 @@ def parent(rows):
     return os.getppid()
 
 def starter(collate=parent, **options):
-    with warnings.catch_warnings(record=True) as warned:
-        warnings.simplefilter("always", UserWarning)
-        [pid] = shardfeed.Loader([0], collate_fn=collate, as_="numpy", **{"num_workers": 1, **options})
-    if any("could not start workers" in str(warning.message) for warning in warned):
+    [pid] = shardfeed.Loader([0], collate_fn=collate, as_="numpy", **{"num_workers": 1, **options})
+    if pid == os.getppid():
         return "none"
     return "fork" if pid == os.getpid() else "server"
 """
@@ -158,6 +156,12 @@ UNGUARDED = """
 print(starter())
 multiprocessing.set_start_method("spawn", force=True)
 print(starter(num_workers=None))
+"""
+FROM_STDIN = """
+try:
+    starter()
+except TypeError as error:
+    print("read from standard input" in str(error))
 """
 GUARDED = """
 if __name__ == "__main__":
@@ -181,7 +185,7 @@ except TypeError as error:
             UNGUARDED + WITHOUT_MAIN,
             "fork none server True",
         ),
-        ("-", UNGUARDED, "fork none"),
+        ("-", UNGUARDED + FROM_STDIN, "fork none True"),
         ("file", UNGUARDED, "fork none"),
         ("file", GUARDED, "imported fork server"),
     ],
@@ -270,7 +274,7 @@ def test_default_num_workers_respects_cpu_affinity(monkeypatch, variables, mine,
     monkeypatch.setattr(os, "sched_getaffinity", lambda pid: set(range(of_launcher if pid else mine)))
     for name, value in {**variables, "GOMAXPROCS": mine}.items():
         monkeypatch.setenv(name, str(value))
-    assert Loader([0], as_="numpy", rank=0, world_size=8).num_workers == workers
+    assert Loader([0], as_="numpy", rank=0, world_size=8, persistent_workers=True).num_workers == workers
 
 
 def test_wrapper_script_is_not_mistaken_for_the_launcher(monkeypatch):
@@ -296,11 +300,3 @@ print(ranks_sharing_cores(4))
 
 def test_rank_without_launcher_that_binds_itself_to_half_the_cores_shares_them_with_half_the_ranks():
     assert float(subprocess.check_output([sys.executable, "-c", BINDS_ITSELF])) == 2
-
-
-def test_write_uses_only_available_cores(tmp_path, monkeypatch):
-    """By default, write() starts one worker per core available to Go, which respects container CPU quotas."""
-    monkeypatch.setenv("GOMAXPROCS", "3")
-    monkeypatch.setattr(os, "cpu_count", lambda: 8)
-    shardfeed.write(tmp_path / "data", [{"x": 0}] * 1000, transform=lambda row: {"pid": os.getpid()})
-    assert len(set(shardfeed.Dataset(tmp_path / "data").column("pid"))) == 3

@@ -193,7 +193,11 @@ def test_batch_inherited_by_forked_workers_stays_valid(files, options):
     held = [next(batches)]
     get_held = held.__getitem__  # if the collator referred to the list itself, clearing it would restart the worker
     other = Loader(
-        [0], collate_fn=lambda _: images_match_labels(get_held(0)), num_workers=1, multiprocessing_context="fork"
+        [0],
+        collate_fn=lambda _: images_match_labels(get_held(0)),
+        num_workers=1,
+        multiprocessing_context="fork",
+        persistent_workers=True,
     )
     assert list(other) == [True]
     held.clear()

@@ -333,8 +333,8 @@ def test_tilde_expands_to_home_directory(tmp_path, monkeypatch):
 
 
 @pytest.mark.filterwarnings("ignore:The transform is stateful")
-@pytest.mark.parametrize("workers", [0, 2])
-def test_resuming_write_with_stateful_transform_warns(tmp_path, workers):
+@pytest.mark.parametrize("workers", [1, 2])
+def test_resuming_write_with_stateful_transform_in_workers_warns(tmp_path, workers):
     def run():
         seen = set()
 

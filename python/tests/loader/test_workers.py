@@ -99,7 +99,7 @@ def test_unusual_values_survive_transfer_from_workers():
             torch.ones(1).expand(9000),
         )
 
-    for i, [got] in enumerate(Loader(Samples(3, make), shuffle=False, collate_fn=list)):
+    for i, [got] in enumerate(Loader(Samples(3, make), shuffle=False, collate_fn=list, num_workers=2)):
         assert_same(got, make(i))
         assert got[0].canvas_size == (9, 9) and got[1].is_contiguous(memory_format=torch.channels_last)
 
@@ -147,7 +147,9 @@ def test_subset_and_hf_dataset_are_seeded_per_sample():
         lambda b: {"i": [i + random.random() for i in b["i"]]}
     )
     for data in noisy, data_utils.Subset(Samples(20, random_sample), range(3, 15)):
-        assert sum(Loader(data, 3, collate_fn=list), []) == sum(Loader(data, 4, collate_fn=list, num_workers=0), [])
+        assert sum(Loader(data, 3, collate_fn=list, num_workers=2), []) == sum(
+            Loader(data, 4, collate_fn=list, num_workers=0), []
+        )
 
 
 def test_random_getitems_and_collate_fn_are_reproducible():
@@ -191,7 +193,9 @@ def test_each_worker_starts_with_its_own_seeds():
 
 def test_default_collate_does_not_use_torch_shared_memory():
     assert list(
-        Loader([torch.ones(9)] * 2, 2, collate_fn=lambda rows: data_utils.default_collate(rows).is_shared())
+        Loader(
+            [torch.ones(9)] * 2, 2, collate_fn=lambda rows: data_utils.default_collate(rows).is_shared(), num_workers=1
+        )
     ) == [False]
 
 
@@ -206,7 +210,7 @@ def test_retained_tensors_stay_valid_while_memory_is_reused():
 
 
 def test_batch_stays_valid_in_forked_child():
-    batches = iter(Loader(Samples(40, lambda i: numpy.full(9000, i)), shuffle=False, as_="numpy"))
+    batches = iter(Loader(Samples(40, lambda i: numpy.full(9000, i)), shuffle=False, as_="numpy", num_workers=2))
     batch, (read, write) = next(batches), os.pipe()
     pid = os.fork()
     if pid == 0:
@@ -230,11 +234,11 @@ def test_concurrent_iterators_with_huge_batches():
 
 def test_appended_rows_appear_in_next_epoch():
     data = list(range(4))
-    loader = Loader(data, 4, shuffle=False, collate_fn=list)
+    loader = Loader(data, 4, shuffle=False, collate_fn=list, num_workers=2)
     assert list(loader) == [[0, 1, 2, 3]]
     data.append(9)
     assert (
-        list(pickle.loads(pickle.dumps(Loader(data, 4, shuffle=False, collate_fn=list))))
+        list(pickle.loads(pickle.dumps(Loader(data, 4, shuffle=False, collate_fn=list, num_workers=2))))
         == list(loader)
         == [[0, 1, 2, 3], [9]]
     )
@@ -320,13 +324,13 @@ def test_loader_exposes_dataloader_attributes():
     assert list(loader) == [1, 3]
 
 
-def test_unpicklable_code_falls_back_to_main_process(monkeypatch):
+@pytest.mark.parametrize("options", [{"num_workers": 1}, {"persistent_workers": True}])
+def test_only_workers_need_picklable_code(monkeypatch, options):
     monkeypatch.setattr(multiprocessing, "get_start_method", lambda allow_none=False: "spawn")
     loader = Loader(range(4), 2, shuffle=False, collate_fn=lambda rows: rows[1])
-    with pytest.warns(UserWarning, match="could not start workers.*requires picklable code"):
-        assert [*loader, *loader] == [1, 3, 1, 3]
+    assert [*loader, *loader] == [1, 3, 1, 3]
     with pytest.raises(TypeError, match="requires picklable code"):
-        list(Loader(range(4), collate_fn=loader.collate_fn, num_workers=1))
+        list(Loader(range(4), collate_fn=loader.collate_fn, **options))
 
 
 def get_caller_and_loading_pids():

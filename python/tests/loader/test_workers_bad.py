@@ -102,7 +102,7 @@ def crash():
 def test_worker_crash_reports_cause_and_row(fail, message):
     before = left()
     with pytest.raises(RuntimeError, match=message):
-        list(Loader(make_failing_dataset(fail), 4))
+        list(Loader(make_failing_dataset(fail), 4, num_workers=2))
     assert left() == before
 
 
@@ -175,7 +175,13 @@ def test_stuck_workers_exit_when_parent_is_killed():
 def test_subprocesses_of_a_failed_worker_are_killed(then):
     read, write = os.pipe()
     with pytest.raises((RuntimeError, ZeroDivisionError), match="row 13"):
-        list(Loader(make_failing_dataset(lambda: (subprocess.Popen(["sleep", "60"], stdout=write), then())), 4))
+        list(
+            Loader(
+                make_failing_dataset(lambda: (subprocess.Popen(["sleep", "60"], stdout=write), then())),
+                4,
+                num_workers=2,
+            )
+        )
     os.close(write)
     assert select.select([read], [], [], 20)[0]  # every process holding the pipe has exited
     os.close(read)

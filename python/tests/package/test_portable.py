@@ -114,14 +114,47 @@ def test_script_without_main_guard_runs_once_with_all_rows(folder, tmp_path):
     assert (tmp_path / "runs").read_text() == "once"
 
 
-def test_missing_main_guard_raises_before_workers_start(tmp_path):
-    (tmp_path / "script.py").write_text(
-        "import shardfeed\nprint('once')\nlist(shardfeed.Loader(range(8), 2, num_workers=2, as_='numpy'))\n"
+def run_script(tmp_path, text, *arguments):
+    (tmp_path / "script.py").write_text(text)
+    command = [sys.executable, "script.py", *arguments]
+    return subprocess.run(command, cwd=tmp_path, env=make_environment(tmp_path), capture_output=True, text=True)
+
+
+def test_missing_main_guard_gives_pythons_error(tmp_path):
+    done = run_script(tmp_path, "import shardfeed\nlist(shardfeed.Loader(range(8), 2, num_workers=1, as_='numpy'))\n")
+    assert done.returncode and "finished its bootstrapping phase" in done.stderr
+
+
+def test_main_guard_may_be_in_a_function(tmp_path):
+    text = (
+        "import shardfeed\n"
+        "def is_main():\n"
+        "    return __name__ == '__main__'\n"
+        "if is_main():\n"
+        "    print(len(list(shardfeed.Loader(range(8), 2, num_workers=1, as_='numpy'))))\n"
     )
-    done = subprocess.run(
-        [sys.executable, tmp_path / "script.py"], env=make_environment(tmp_path), capture_output=True, text=True
-    )
-    assert done.stdout == "once\n" and 'requires an `if __name__ == "__main__":` guard' in done.stderr
+    assert run_script(tmp_path, text).stdout == "4\n"
+
+
+OFFSET_FROM_MAIN_BLOCK = """
+import multiprocessing, shardfeed
+offset = 0
+def shift(row):
+    return {"n": row["n"] + offset}
+if __name__ == "__main__":
+    multiprocessing.set_start_method("spawn")
+    offset = 100
+    shardfeed.write("plain", {"n": [1, 2]})
+    shardfeed.write("shifted", "plain", transform=shift)
+    open("rows.jsonl", "w").write('{"n": 1}\\n{"n": 2}\\n')
+    for data, transform in ("shifted", None), ("plain", shift), (shardfeed.Stream("rows.jsonl", shift), None):
+        print(next(iter(shardfeed.Loader(data, 2, shuffle=False, transform=transform, as_="numpy")))["n"].tolist())
+"""
+
+
+def test_transforms_see_globals_from_the_main_block(tmp_path):
+    done = run_script(tmp_path, OFFSET_FROM_MAIN_BLOCK)
+    assert done.stdout.splitlines() == ["[101, 102]"] * 3, done.stderr
 
 
 def test_closing_loader_removes_leftover_temporary_file(folder, monkeypatch):

@@ -20,7 +20,7 @@ from stores import S3Bucket, s3  # noqa: F401
 import shardfeed
 from shardfeed import Dataset, Stream
 
-pytestmark = pytest.mark.filterwarnings("error::UserWarning", "ignore:.*runs the transform in one process")
+pytestmark = pytest.mark.filterwarnings("error::UserWarning")
 
 # ruff: noqa: F811
 
@@ -79,13 +79,13 @@ def test_stateful_transform_sees_all_rows(tmp_path: Path, kind: str, batched: bo
 
 @pytest.mark.parametrize("kind", ["list", "uncounted"])
 @pytest.mark.parametrize("resume", [False, True])
-def test_state_that_shows_late_replaces_the_stored_rows(tmp_path: Path, kind: str, resume: bool) -> None:
+def test_state_that_shows_late_applies_to_all_rows(tmp_path: Path, kind: str, resume: bool) -> None:
     transform = make_deduplicator(lambda n: n // 1000)
     shardfeed.write(tmp_path / "out", make_source(tmp_path, kind), transform=transform, resume=resume, rows_per_shard=1)
     assert read_column(tmp_path / "out") == [0, 1000, 2000]
 
 
-@pytest.mark.parametrize("kind", ["list", "uncounted"])
+@pytest.mark.parametrize("kind", ["list", "iterator", "counted", "uncounted"])
 @pytest.mark.parametrize("is_edited", [False, True])
 def test_resume_restores_the_state(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, kind: str, is_edited: bool) -> None:
     def write(key: Callable[[int], int]) -> None:
@@ -108,13 +108,62 @@ def test_resume_refuses_duplicates_that_several_workers_stored(tmp_path: Path, m
     with pytest.raises(KeyError, match="late"), pytest.warns(UserWarning, match="State is not shared"):
         write(resume=True, num_workers=2)
     monkeypatch.delenv("FAIL_AT")
-    with pytest.raises(ValueError, match="keeps state in 'seen'.*resume=False and num_workers=0"):
+    with pytest.raises(ValueError, match="start over.*keeps state in 'seen'"):
         write(resume=True)
-    write(resume=False, num_workers=0)
+    write(resume=False)
     assert read_column(tmp_path / "out") == list(range(100))
 
 
-def test_caches_and_random_numbers_keep_all_workers(tmp_path: Path) -> None:
+@pytest.mark.parametrize("fails_at", [64, 2000])
+@pytest.mark.parametrize("batched", [False, True])
+def test_resume_continues_a_counter(tmp_path: Path, batched: bool, fails_at: int) -> None:
+    def write() -> None:
+        count = 0
+
+        def number(row: Row) -> Row:
+            nonlocal count
+            if row["n"] == fails_at and (tmp_path / "broken").exists():
+                raise KeyError("late")
+            count += 1
+            return {"n": count}
+
+        transform: Any = (lambda rows: list(map(number, rows))) if batched else number
+        shardfeed.write(
+            tmp_path / "out", make_source(tmp_path, "list"), transform=transform, batched=batched, resume=True
+        )
+
+    (tmp_path / "broken").touch()
+    with pytest.raises(KeyError, match="late"):
+        write()
+    (tmp_path / "broken").unlink()
+    write()
+    assert read_column(tmp_path / "out") == list(range(1, ROWS + 1))
+
+
+def test_resume_refuses_the_state_that_a_failed_call_left(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    def write(transform: Transform) -> None:
+        shardfeed.write(tmp_path / "out", make_source(tmp_path, "list"), transform=transform, resume=True)
+
+    used = make_deduplicator(lambda n: n % 2500)
+    monkeypatch.setenv("FAIL_AT", "2000")
+    with pytest.raises(KeyError, match="late"):
+        write(used)
+    monkeypatch.delenv("FAIL_AT")
+    with pytest.raises(ValueError, match="keeps state in 'seen'.*reset that variable"):
+        write(used)
+    write(make_deduplicator(lambda n: n % 2500))
+    assert read_column(tmp_path / "out") == list(range(2500))
+
+
+@pytest.mark.filterwarnings("ignore:.*State is not shared")
+def test_checks_of_another_part_leave_the_state_alone(tmp_path: Path) -> None:
+    for part in 0, 1:
+        transform = make_deduplicator(lambda n: n % 100)
+        shardfeed.write(tmp_path / "out", make_source(tmp_path, "list"), transform=transform, part=(part, 2))
+    assert read_column(tmp_path / "out") == [*range(100), *range(1500, 1600)]
+
+
+def test_resume_does_not_repeat_the_rows_of_a_transform_with_a_cache(tmp_path: Path) -> None:
     square = functools.lru_cache(maxsize=None)(lambda n: n * n)
     vocabulary: dict[int, int] | None = None
 
@@ -122,13 +171,19 @@ def test_caches_and_random_numbers_keep_all_workers(tmp_path: Path) -> None:
         nonlocal vocabulary
         if vocabulary is None:
             vocabulary = {n: -n for n in range(ROWS)}
-        return {"n": square(vocabulary[row["n"]]), "noise": random.random(), "pid": os.getpid()}
+        if row["n"] == int(os.environ["FAIL_AT"]):
+            raise KeyError("late")
+        return {"n": square(vocabulary[row["n"]]), "noise": random.random()}
 
-    rows = make_source(tmp_path, "list")
-    shardfeed.write(tmp_path / "out", rows, transform=transform)
-    shardfeed.write(tmp_path / "stateless", rows, transform=lambda row: {"pid": os.getpid()})
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setenv("FAIL_AT", "2000")
+        with pytest.raises(KeyError, match="late"):
+            shardfeed.write(tmp_path / "out", make_source(tmp_path, "list"), transform=transform, resume=True)
+        vocabulary = None
+        square.cache_clear()
+        patch.setenv("FAIL_AT", "1000")  # a stored row
+        shardfeed.write(tmp_path / "out", make_source(tmp_path, "list"), transform=transform, resume=True)
     assert read_column(tmp_path / "out") == [n * n for n in range(ROWS)]
-    assert len(set(read_column(tmp_path / "out", "pid"))) == len(set(read_column(tmp_path / "stateless", "pid")))
 
 
 def make_edit(negated: int | None = None, fails_at: int | None = None) -> Transform:
@@ -245,12 +300,6 @@ def test_state_is_restored_in_object_storage(tmp_path: Path, s3: S3Bucket, monke
     monkeypatch.delenv("FAIL_AT")
     write()
     assert Dataset(f"{s3.url}/out").column("n").tolist() == list(range(0, 2500, 100))
-
-
-def test_state_that_shows_late_replaces_uploaded_rows(tmp_path: Path, s3: S3Bucket) -> None:
-    source, transform = make_source(tmp_path, "list"), make_deduplicator(lambda n: n // 1000)
-    shardfeed.write(f"{s3.url}/out", source, transform=transform, rows_per_shard=1)
-    assert Dataset(f"{s3.url}/out").column("n").tolist() == [0, 1000, 2000]
 
 
 @pytest.mark.parametrize("kind", ["counted", "executor"])
