@@ -215,7 +215,7 @@ def restore_state(rows: Rows, record: ProbeRecord, stored: range, folder: str, s
         return True
     if mismatch == record.main.span and not record.changes(rows):
         return False  # the output may differ on every call, as with timestamps, which verify_part finds out
-    raise _changed_rows_error(rows, mismatch, folder, "in the previous run")
+    raise _changed_rows_error(rows, mismatch, folder, "in the previous run", record.is_stateful)
 
 
 def verify_part(
@@ -360,16 +360,19 @@ def _verify_probes(
     raise _changed_rows_error(rows, mismatch.span, folder, when)
 
 
-def _changed_rows_error(rows: Rows, span: range, folder: str, when: str) -> ValueError:
+def _changed_rows_error(rows: Rows, span: range, folder: str, when: str, was_stateful: bool = False) -> ValueError:
     variable = rows.diagnostics.finding.variable
-    advice = (
-        f" If the transform keeps state in {variable!r}, for example to drop duplicates, reset that variable or "
-        "restart the program before you resume, and do not use num_workers, executor or part."
-    )
+    advice = ""
+    if variable or was_stateful:  # a filter that has seen all of these rows no longer changes its variable
+        state = f"state in {variable!r}" if variable else "state"
+        advice = (
+            f" If the transform keeps {state}, for example to drop duplicates, reset that state or restart the "
+            "program before you resume, and do not use num_workers, executor or part."
+        )
     return ValueError(
         f"Directory {folder} contains rows from a different write. The transform or the source has changed: rows "
         f"{span.start} to {span[-1]} now have different values than {when}. Restore the original "
-        "source, transform and settings, or delete the directory to start over." + (advice if variable else "")
+        f"source, transform and settings, or delete the directory to start over.{advice}"
     )
 
 

@@ -84,8 +84,12 @@ class SlowIterableDataset(torch.utils.data.IterableDataset):
 @pytest.mark.parametrize(
     "make, fix",
     [
-        (lambda rows: Loader(rows, num_workers=2), "set overlap_epochs=True"),
-        (lambda rows: Loader(rows, sampler=range(2), num_workers=2), "remove the custom sampler"),
+        (lambda rows: Loader(rows, num_workers=2), "; set persistent_workers=True"),
+        (lambda rows: Loader(rows, num_workers=2, persistent_workers=True), "; set overlap_epochs=True"),
+        (
+            lambda rows: Loader(rows, sampler=range(2), num_workers=2, persistent_workers=True),
+            "remove the custom sampler",
+        ),
         (lambda rows: DataLoader(rows, num_workers=2), "set persistent_workers=True"),
         (lambda rows: DataLoader(rows, num_workers=2, persistent_workers=True), "; use shardfeed.Loader with overlap"),
         (

@@ -255,7 +255,7 @@ def test_invalid_worker_and_prefetch_options_raise(monkeypatch):
             Loader(range(4), overlap_epochs=True, **options)
     monkeypatch.setenv("SHARDFEED_PREFETCH_BYTES", "lots")
     with pytest.raises(ValueError, match="SHARDFEED_PREFETCH_BYTES"):
-        list(Loader(range(4)))
+        list(Loader(range(4), num_workers=1))
     monkeypatch.setenv("SHARDFEED_SEEDS", "pytorch")
     with pytest.raises(ValueError, match="PyTorch's seeds"):
         DataLoader(range(4), num_workers="auto")

@@ -78,7 +78,7 @@ def assert_matches_python(monkeypatch, data, **options):
     """Assert that two epochs match a run with SHARDFEED_NATIVE=0, and return the native stats."""
 
     def read():
-        with Loader(data, 8, **options) as loader:
+        with Loader(data, 8, **{"num_workers": 2, **options}) as loader:
             return to_comparable([*loader, *loader]), loader.stats()["native"]
 
     got, native = read()

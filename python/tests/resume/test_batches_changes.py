@@ -68,7 +68,10 @@ def test_workers_are_restarted_after_a_change(cls, part):
     owner = {"dataset": data, "transform": data.transforms[0], "collator": collator}[part]
     name = "offset" if part == "dataset" else "factor"
     expected = [[row + n if name == "offset" else row * n for row in range(4)] for n in (1, 2, 3)]
-    with cls(data, 4, shuffle=False, collate_fn=collator, num_workers=1) as loader, does_not_warn():
+    with (
+        cls(data, 4, shuffle=False, collate_fn=collator, num_workers=1, persistent_workers=True) as loader,
+        does_not_warn(),
+    ):
         assert train(loader, lambda epoch: setattr(owner, name, epoch + 1)) == expected
         assert loader.stats()["batches"] == 3 * STEPS
 
@@ -80,7 +83,9 @@ def test_change_to_a_variable_that_the_dataset_reads_reaches_the_workers():
         def __getitem__(self, row):
             return row * settings["scale"]
 
-    with Loader(torch.utils.data.Subset(Scaled(), range(12)), 12, num_workers=1, collate_fn=max) as loader:
+    with Loader(
+        torch.utils.data.Subset(Scaled(), range(12)), 12, num_workers=1, collate_fn=max, persistent_workers=True
+    ) as loader:
         assert [settings.update(scale=scale) or list(loader) for scale in (1, 2)] == [[11], [22]]
 
 
@@ -101,10 +106,11 @@ def test_persistent_workers_are_restarted_only_after_a_change():
 
 
 @both_loaders
-def test_change_after_the_first_batch_of_an_epoch_applies_with_a_warning(cls, monkeypatch):
+@pytest.mark.parametrize("persistent", [False, True])
+def test_change_after_the_first_batch_of_an_epoch_applies_with_a_warning(cls, persistent, monkeypatch):
     monkeypatch.delenv("SHARDFEED_STRICT_RESUME")
     data = ScaledDataset()
-    with cls(data, 4, shuffle=False, num_workers=1) as loader:
+    with cls(data, 4, shuffle=False, num_workers=1, persistent_workers=persistent) as loader:
         batches = seeded_batches(loader, 0, 2 * STEPS)
         list(islice(batches, STEPS + 1))
         data.offset = 100
@@ -113,8 +119,8 @@ def test_change_after_the_first_batch_of_an_epoch_applies_with_a_warning(cls, mo
 
 
 @both_loaders
-@pytest.mark.parametrize("workers, call_per_epoch", [(0, False), (1, True)])
-def test_changes_apply_without_workers_or_with_call_per_epoch(cls, workers, call_per_epoch):
+@pytest.mark.parametrize("workers, call_per_epoch", [(0, False), (1, False), (1, True)])
+def test_changes_apply_without_persistent_workers(cls, workers, call_per_epoch):
     data = ScaledDataset()
     with cls(data, 4, shuffle=False, num_workers=workers) as loader, does_not_warn():
         firsts = train(loader, lambda epoch: setattr(data, "offset", 10 * epoch), call_per_epoch)
@@ -144,14 +150,14 @@ def test_set_epoch_reverted_changes_and_caches_do_not_warn(cls):
         assert data[epoch] == 100 + epoch
         data.offset = 0
 
-    with cls(data, 4, sampler=sampler, num_workers=1) as loader, does_not_warn():
+    with cls(data, 4, sampler=sampler, num_workers=1, persistent_workers=True) as loader, does_not_warn():
         assert train(loader, validate) == to_lists(seeded_batches(loader))[::STEPS]
 
 
 @both_loaders
 def test_irrelevant_change_does_not_affect_the_batches(cls):
     data = ScaledDataset()
-    with cls(data, 4, num_workers=1) as loader, does_not_warn():
+    with cls(data, 4, num_workers=1, persistent_workers=True) as loader, does_not_warn():
         assert train(loader, lambda epoch: setattr(data, "note", str(epoch))) == train(loader, lambda epoch: None)
 
 
@@ -244,7 +250,7 @@ class Resize(torch.nn.Module):
 def test_changed_slots_and_private_attributes_are_detected(transform):
     data = ScaledDataset()
     data.transforms = [transform]
-    with DataLoader(data, 4, num_workers=1) as loader:
+    with DataLoader(data, 4, num_workers=1, persistent_workers=True) as loader:
         assert train(loader, lambda epoch: setattr(transform, "_size", epoch)) == [[0] * 4, [1] * 4, [2] * 4]
 
 
@@ -285,7 +291,7 @@ def test_appended_lambda_is_not_mistaken_for_a_cache():
     def extend(epoch):
         data.transforms.append(lambda value: value)
 
-    with DataLoader(data, 4, num_workers=1) as loader:
+    with DataLoader(data, 4, num_workers=1, persistent_workers=True) as loader:
         assert train(loader, extend) == [[2] * 4, [3] * 4, [4] * 4]
 
 

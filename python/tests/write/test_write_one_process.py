@@ -149,17 +149,17 @@ def test_resume_refuses_the_state_that_a_failed_call_left(tmp_path: Path, monkey
     with pytest.raises(KeyError, match="late"):
         write(used)
     monkeypatch.delenv("FAIL_AT")
-    with pytest.raises(ValueError, match="keeps state in 'seen'.*reset that variable"):
+    with pytest.raises(ValueError, match="keeps state.*reset that state"):
         write(used)
     write(make_deduplicator(lambda n: n % 2500))
     assert read_column(tmp_path / "out") == list(range(2500))
 
 
-@pytest.mark.filterwarnings("ignore:.*State is not shared")
 def test_checks_of_another_part_leave_the_state_alone(tmp_path: Path) -> None:
     for part in 0, 1:
         transform = make_deduplicator(lambda n: n % 100)
-        shardfeed.write(tmp_path / "out", make_source(tmp_path, "list"), transform=transform, part=(part, 2))
+        with pytest.warns(UserWarning, match="State is not shared"):
+            shardfeed.write(tmp_path / "out", make_source(tmp_path, "list"), transform=transform, part=(part, 2))
     assert read_column(tmp_path / "out") == [*range(100), *range(1500, 1600)]
 
 
