@@ -240,7 +240,7 @@ def test_batches_do_not_depend_on_num_workers(cls):
 
 
 @both_loaders
-def test_workers_persist_and_prefetch_across_epochs(cls):
+def test_persistent_workers_prefetch_across_epochs(cls):
     reads = multiprocessing.Semaphore(0)
 
     class WorkerPidRows(Rows):
@@ -248,7 +248,7 @@ def test_workers_persist_and_prefetch_across_epochs(cls):
             reads.release()
             return os.getpid()
 
-    with make_loader(cls, WorkerPidRows(3), num_workers=1, persistent_workers=False) as loader:
+    with make_loader(cls, WorkerPidRows(3), num_workers=1, persistent_workers=True) as loader:
         batches = seeded_batches(loader)
         worker = next(batches)[0].item()  # this batch is the entire first epoch
         assert all(reads.acquire(timeout=60) for _ in range(6))
