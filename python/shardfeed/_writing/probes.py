@@ -32,7 +32,7 @@ ShowProgress = Callable[[int], object]  # is called with the number of source ro
 _STATEFUL_ADVICE = (
     " State is not shared between workers, tasks, parts or resumed calls, so deduplication can miss duplicates, "
     "counters can repeat, and buffered rows can be lost. If this affects your transform, delete the output and write "
-    "it in a single call without num_workers, executor or part."
+    "it in a single call with num_workers=0 and without executor or part."
 )
 
 

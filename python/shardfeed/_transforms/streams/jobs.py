@@ -47,7 +47,7 @@ _MIN_ROWS_PER_DECODE = 16  # a transform rarely uses images if it decodes at mos
 _STATEFUL_ADVICE = (
     " Each rank and each worker has its own copy of this state, which is lost on resume, so the output is not "
     "reproducible. For example, a deduplication filter misses some duplicates, or drops every row on the second pass "
-    "over the data. Run the transform once with shardfeed.write, without num_workers, and stream the output instead."
+    "over the data. Run the transform once with shardfeed.write(..., num_workers=0), and stream the output instead."
 )
 _TRIAL_ADVICE = (
     " The transform is also called twice on the first rows, because its output columns could not be detected in a "
