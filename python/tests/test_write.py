@@ -190,7 +190,7 @@ def test_map_style(tmp_path, workers):
     shardfeed.write(tmp_path / "a", Squares(), names=["pid", "square"], num_workers=workers)
     table = read(tmp_path / "a")
     assert table["square"].to_pylist() == [i * i for i in range(300)]
-    assert (os.getpid() in table["pid"].to_pylist()) == (workers == 0)
+    assert (os.getpid() in table["pid"].to_pylist()) == (not workers)
     bad = Squares()
     bad.bad = True
     with pytest.raises(ValueError, match="row 299: "):
