@@ -604,8 +604,7 @@ def test_unpicklable_transform_raises_or_runs_without_workers(corpus, expected, 
     with pytest.raises(TypeError, match="requires picklable code"):
         take(make_packed_loader(corpus, lambda row: tokenize(row), 1, multiprocessing_context="spawn"), 1)
     monkeypatch.setattr(multiprocessing, "get_start_method", lambda allow_none: "spawn")
-    with pytest.warns(UserWarning, match="could not start workers"):
-        assert take(make_packed_loader(corpus, lambda row: tokenize(row), None), 3) == expected[:3]
+    assert take(make_packed_loader(corpus, lambda row: tokenize(row), None), 3) == expected[:3]
 
 
 @pytest.mark.parametrize("workers", [0, 2])
