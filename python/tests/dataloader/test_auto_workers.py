@@ -237,7 +237,7 @@ def test_loader_starts_no_more_workers_than_batches(options):
             started.value += 1
 
     rows = Rows(3, lambda row: time.sleep(0.1) or row)
-    with Loader(rows, num_workers="auto", worker_init_fn=count, **options) as loader:
+    with Loader(rows, num_workers="auto", worker_init_fn=count, persistent_workers=True, **options) as loader:
         eventually(lambda: list(loader) and loader.stats()["workers"] > 2)
         for _ in range(4):
             list(loader)
