@@ -20,6 +20,11 @@ from .program import BLOCK_ROWS, WriterSession, Overtaken, SubprocessSession
 from .rows import Rows
 from .target import StatusWatcher, is_url
 
+_LATE_STATE_ADVICE = (
+    " The interrupted write had not noticed that, so the state was not restored. Pass resume=False to start over. If "
+    "the variable is only a cache or a statistic, resume with num_workers=1."
+)
+
 
 def run(
     path: str,
@@ -160,13 +165,16 @@ class _Attempt:
         Warn if the transform is stateful, and the rows are split among several processes or calls.
         """
         rows = self._rows
-        if writer.used and not writer.has_restored_state:
-            rows.is_partial = True
+        lacks_state = writer.used > 0 and not writer.has_restored_state
+        rows.is_partial |= lacks_state
+        is_only_process = rows.transforms_in_this_process and self._part_row_range == range(NO_END)
         with closing(rows.blocks(self._part_row_range[writer.used :])) as blocks:
             for number, block in enumerate(blocks):
                 if number > 0 and rows.workers > 1:
                     rows.is_partial = True  # from the second block on, no single worker sees all rows
                 if rows.diagnostics.finding.is_certain:
+                    if lacks_state and is_only_process and not self._is_task:
+                        raise ValueError(rows.diagnostics.finding.warning("The transform") + _LATE_STATE_ADVICE)
                     self._warn_if_state_is_split()
                 writer.add(self._part_row_range.start + writer.used, block)
                 progress.show(writer.used, max(0, writer.used - writer.rows))

@@ -99,6 +99,24 @@ def test_resume_restores_the_state(tmp_path: Path, monkeypatch: pytest.MonkeyPat
     assert read_column(tmp_path / "out") == list(range(2500))
 
 
+def test_resume_refuses_state_that_showed_only_once(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    def write(**options: Any) -> None:
+        transform = make_deduplicator(lambda n: max(0, n - 2500) // 100)
+        shardfeed.write(tmp_path / "out", make_source(tmp_path, "list"), transform=transform, **options)
+
+    monkeypatch.setenv("FAIL_AT", "2000")
+    with pytest.raises(KeyError, match="late"):
+        write(resume=True, rows_per_shard=1)
+    monkeypatch.delenv("FAIL_AT")
+    with (
+        pytest.raises(ValueError, match="'seen'.*the state was not restored. Pass resume=False"),
+        pytest.warns(UserWarning, match="returned different rows"),
+    ):
+        write(resume=True, rows_per_shard=1)
+    write(resume=False)
+    assert read_column(tmp_path / "out") == [0, *range(2600, ROWS, 100)]
+
+
 def test_resume_refuses_duplicates_that_several_workers_stored(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     def write(**options: Any) -> None:
         transform = make_deduplicator(lambda n: n % 100)
