@@ -88,7 +88,7 @@ class BaseIterator(_BaseDataLoaderIter):
         self._tracks_epoch_in_state = is_iterable and resume_checks.tracks_epoch_in_state(loader.dataset)
         # An evaluation may rely on the program's own seeding, which is only visible to the Dataset without workers.
         self._is_unseeded = not loader.num_workers and is_evaluating() and not position.keeps_seeding
-        position.keeps_seeding &= self._began_from is not None
+        position.keeps_seeding = False
         position.finalize_record(samplers)  # completes the previous iteration's record
         if self._began_from is not None:
             was_in_torchdata_loop = torchdata_state is not None and not torchdata_state.left

@@ -27,7 +27,7 @@ from weakref import WeakKeyDictionary, WeakSet, ref
 
 from .._base.peeks import is_peek
 from .._base.warning import ResumeWarning, warn
-from .._running import ranks
+from .._running import detection, ranks
 from .protocols import LoaderTimes
 from .refusing import refuse_on_all_ranks
 from .wrapping import Function, around
@@ -158,7 +158,9 @@ def note_start(
     """
     _iterations.pop(loader_stats, None)
     iteration = _iterations[loader_stats] = Iteration(epoch, loader_stats.batches, skipped, order, length)
-    if skipped:
+    if detection.is_evaluating():  # its batches would look like ones that the training loop has skipped
+        _resumed_iterations.pop(loader_stats, None)
+    elif skipped:
         _resumed_iterations[loader_stats] = iteration
 
 

@@ -62,6 +62,29 @@ def test_evaluation_after_the_load(cls, tmp_path):
         assert train(cls, tmp_path, step, *program) == expected[step:], step
 
 
+def test_evaluation_after_a_resumed_epoch_is_no_skipping(cls, tmp_path):
+    def train_epochs(resumes):
+        accelerator = accelerate.Accelerator(cpu=True)
+        loader = accelerator.prepare(cls(range(2 * STEPS), 2))
+        accelerator.register_for_checkpointing(loader)
+        if resumes:
+            accelerator.load_state(str(tmp_path))
+        weight, steps = torch.ones((), requires_grad=True), 0
+        for _ in range(2):
+            for batch in loader:
+                accelerator.backward(weight * batch.sum())
+                steps += 1
+                if steps == STEPS and not resumes:
+                    accelerator.save_state(str(tmp_path))
+            evaluate(loader, 3)
+        loader.close()
+        return steps
+
+    assert train_epochs(resumes=False) == 2 * STEPS
+    # A Loader first delivers the empty rest of the saved epoch.
+    assert train_epochs(resumes=True) == (STEPS if cls is Loader else 2 * STEPS)
+
+
 def test_step_limit(cls, tmp_path):
     expected = train(cls, tmp_path, 0, 3, nothing, nothing)
     for step in 4, 5, 6, 7:

@@ -203,6 +203,43 @@ def test_initial_evaluation_keeps_the_state_of_a_run_that_never_evaluated(new_lo
     assert run(program, new_loader, whole.checkpoints[6]).batches == whole.batches[7:]
 
 
+@pytest.mark.parametrize("step", [2, 2 * STEPS])
+def test_resumed_run_draws_the_same_global_random_numbers(step):
+    """The evaluations draw noise from the global generator, which also shuffles."""
+    generators = {}
+
+    def program(run):
+        run.evaluate()
+        torch.set_rng_state(generators.setdefault(run.step, torch.get_rng_state()))
+        for _ in run.epochs():
+            for batch in run.loader:
+                run.train(batch + torch.rand(()))
+                if run.step % 3 == 0:
+                    run.evaluate(2)
+                if run.step == step and not run.state:
+                    run.save()
+                    generators[step] = torch.get_rng_state()
+
+    class TorchNoise(Noise):
+        def __getitem__(self, index):
+            return index + torch.rand(())
+
+    check_resumes(program, lambda: DataLoader(TorchNoise(), 2, shuffle=True))
+
+
+def test_first_evaluation_after_a_resume_has_the_same_noise():
+    def program(run):
+        for batch in run.loader:
+            run.train(batch)
+            if run.step == 2:
+                run.save()
+            if run.step == 3:
+                seed_globals(1)
+                run.train(run.evaluate(1)[0])
+
+    check_resumes(program, lambda: DataLoader(Noise(), 2))
+
+
 def test_evaluation_before_each_epoch_keeps_its_random_numbers():
     def program(run):
         for _ in run.epochs():
