@@ -31,11 +31,8 @@ _registry: ContextVar[_Registry | None] = ContextVar("noted", default=None)
 @contextmanager
 def track_units() -> Iterator[None]:
     """Track the on-disk units of time values for the duration of a with block, which covers one batch."""
-    token = _registry.set(_Registry())
-    try:
+    with _registry.set(_Registry()):
         yield
-    finally:
-        _registry.reset(token)
 
 
 def record(time: object, count: int, unit: int) -> None:

@@ -213,7 +213,7 @@ class _PieceEncoder(NamedTuple):
         """Encode the values at `indices` as JSON with type tags, and yield a single (piece, indices) pair."""
         selected = [values[i] for i in indices]
         finds_before = stored_times.hit_count()
-        with tagged.use_image_encoder(self.encode_image):
+        with tagged.image_encoder.set(self.encode_image):
             try:
                 texts = tagged.dumps_each(tagged.to_jsonable_each(selected))
             except CONVERSION_ERRORS:  # encode the values one by one, to find the bad row

@@ -8,8 +8,7 @@ from __future__ import annotations
 
 import base64
 import json
-from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from collections.abc import Callable, Mapping, Sequence
 from contextvars import ContextVar
 from datetime import UTC, date, datetime, time, timedelta
 from decimal import Decimal
@@ -30,22 +29,8 @@ _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 _MICROSECOND = timedelta(microseconds=1)
 _DAY = 86_400 * 10**9  # nanoseconds
 _encode = json.JSONEncoder(ensure_ascii=False, check_circular=False, separators=(",", ":")).encode
-_image_encoder: ContextVar[Callable[[Any], bytes]] = ContextVar("file_of")
-
-
-@contextmanager
-def use_image_encoder(encoder: Callable[[Any], bytes]) -> Iterator[None]:
-    """Use `encoder` to convert images to bytes for the duration of the `with` block."""
-    token = _image_encoder.set(encoder)
-    try:
-        yield
-    finally:
-        _image_encoder.reset(token)
-
-
-def encode_image(image: Any) -> bytes:
-    """Convert an image to bytes with the encoder installed by use_image_encoder()."""
-    return _image_encoder.get()(image)
+# Converts an image to bytes. Set it before calling to_jsonable() on a value that may contain images.
+image_encoder: ContextVar[Callable[[Any], bytes]] = ContextVar("file_of")
 
 
 def dumps(value: object) -> bytes:
@@ -103,7 +88,7 @@ def to_jsonable(value: Any) -> object:
     if isinstance(value, (date, time, timedelta)):
         return _encode_temporal(value)
     if is_image(value):
-        return tag("image", base64.b64encode(encode_image(value)).decode())
+        return tag("image", base64.b64encode(image_encoder.get()(value)).decode())
     return to_jsonable(list(value)) if is_sequence(value) else _encode_array(value)
 
 
