@@ -5,6 +5,7 @@ from __future__ import annotations
 import bisect
 import sys
 from collections.abc import Iterator, Sequence
+from typing import Any
 
 from .._base.hints import Index, UserDataset
 
@@ -60,7 +61,7 @@ def resolve_concat_index(concatenation: UserDataset, index: Index) -> tuple[User
     return concatenation.datasets[part], index_in_part
 
 
-def torch_class(name: str, module: str = "torch.utils.data") -> type | tuple[()]:
+def torch_class(name: str, module: str = "torch.utils.data") -> Any:
     """Look up a torch class for an isinstance check, without importing torch.
 
     If the module is not imported, return an empty tuple, which matches nothing.

@@ -8,6 +8,7 @@ from typing import Any, NamedTuple
 import numpy
 
 from .._base.hints import Array, Sample, UserDataset
+from .._data.wrappers import torch_class
 from .._imaging import causes, originals
 from .._imaging.engine import ImageRows
 from .arguments import Refusal
@@ -43,12 +44,7 @@ def kind_of(dataset: UserDataset) -> str:
     Return "" if it is not an instance of a supported class.
     """
     return next(
-        (
-            name
-            for name, layout in _LAYOUTS.items()
-            if isinstance(dataset, getattr(sys.modules.get(layout.module), name, ()))
-        ),
-        "",
+        (name for name, layout in _LAYOUTS.items() if isinstance(dataset, torch_class(name, layout.module))), ""
     )
 
 

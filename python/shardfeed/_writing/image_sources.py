@@ -12,6 +12,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
+from .._data.wrappers import torch_class
 from .._feed import originals
 from . import arrow_rows
 
@@ -23,12 +24,12 @@ def adapt_map_style(data: Any) -> Any:
     Any other Dataset is returned unchanged.
     """
     changes: dict[str, Any] = {}
-    if _is_instance(data, "torchvision.datasets", "DatasetFolder") and "loader" in vars(data):
+    if isinstance(data, torch_class("DatasetFolder", "torchvision.datasets")) and "loader" in vars(data):
         changes["loader"] = partial(_load_linked_image, data.loader)
-    elif _is_instance(data, "torch.utils.data", "Subset"):
+    elif isinstance(data, torch_class("Subset")):
         if (inner := adapt_map_style(data.dataset)) is not data.dataset:
             changes["dataset"] = inner
-    elif _is_instance(data, "torch.utils.data", "ConcatDataset"):
+    elif isinstance(data, torch_class("ConcatDataset")):
         parts = list(map(adapt_map_style, data.datasets))
         if any(new is not old for new, old in zip(parts, data.datasets)):
             changes["datasets"] = parts
@@ -53,7 +54,7 @@ def _patch_features(node: Any) -> Any:
     Every pipeline stage, such as a filter, has a separate Features object for decoding images. `node` is the
     dataset or an object nested in it, and is copied rather than modified.
     """
-    if _is_instance(node, "datasets", "Features"):
+    if isinstance(node, getattr(sys.modules.get("datasets"), "Features", ())):
         return arrow_rows.link_images_to_files(node) if arrow_rows.has_images(node) else node
     if type(node) is list:
         items = list(map(_patch_features, node))
@@ -73,10 +74,6 @@ def _replace_attributes(value: Any, changes: dict[str, Any]) -> Any:
     clone = object.__new__(type(value))  # with copy.copy, an IterableDataset would share its attributes
     vars(clone).update(vars(value), **changes)
     return clone
-
-
-def _is_instance(value: object, module: str, name: str) -> bool:
-    return isinstance(value, getattr(sys.modules.get(module), name, ()))
 
 
 def _load_linked_image(loader: Callable[[Any], Any], path: Any) -> object:

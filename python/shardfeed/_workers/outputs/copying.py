@@ -10,7 +10,6 @@ Rows from shardfeed's files contain some special values:
 from __future__ import annotations
 
 import copy
-import sys
 from collections.abc import MutableMapping
 from dataclasses import is_dataclass
 from types import SimpleNamespace
@@ -20,6 +19,7 @@ import numpy
 
 from ..._base.hints import Sample
 from ..._batches.stored import Code, StoredList
+from ..._data.wrappers import torch_class
 from ..._feed import lazy_images, originals
 
 _IMMUTABLE = frozenset({int, float, bool, str, bytes, type(None), Code})
@@ -57,9 +57,9 @@ def _copy_other(value: Sample) -> Sample:
         return StoredList(copy_row(list(value)), value.stored, value.column)
     if isinstance(value, numpy.generic):  # NumPy scalars are immutable, except for structured ones (void)
         return value.copy() if isinstance(value, numpy.void) else value
-    if _is_instance(value, "torch", "Tensor"):
+    if isinstance(value, torch_class("Tensor", "torch")):
         return value.detach().clone()
-    if _is_instance(value, "PIL.Image", "Image"):
+    if originals.is_image(value):
         return _copy_image(value)
     if isinstance(value, tuple) and hasattr(value, "_make"):  # a named tuple
         return value._make([copy_row(item) for item in value])
@@ -91,11 +91,6 @@ def _is_record(value: Sample) -> bool:
     if not (is_dataclass(value) or isinstance(value, SimpleNamespace)):
         return False
     return hasattr(value, "__dict__") and not isinstance(value, type)
-
-
-def _is_instance(value: Sample, module: str, name: str) -> bool:
-    """Like isinstance(value, module.name), but without importing the module."""
-    return isinstance(value, getattr(sys.modules.get(module), name, ()))
 
 
 def _copy_image(image: Any) -> Any:
