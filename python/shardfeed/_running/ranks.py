@@ -142,10 +142,7 @@ class Ranks:
 
 def rank_and_world_size() -> tuple[int, int]:
     """Return the rank and world size of torch.distributed, or (0, 1) if it is not initialized."""
-    distributed = sys.modules["torch"].distributed
-    if distributed.is_available() and distributed.is_initialized():
-        return distributed.get_rank(), distributed.get_world_size()
-    return 0, 1
+    return detection.torch_rank_and_size() or (0, 1)
 
 
 def in_process_group() -> bool:
