@@ -143,23 +143,17 @@ def _load_if_image(location: str, value: Any, feature: Any) -> Any:
     return load_image(value, feature, location) if _is_decoded_image(feature) else value
 
 
-def load_image(
-    value: dict[str, Any],
-    feature: datasets.Image,
-    location: str,
-    open_image: Callable[[bytes, str], Any] = originals.open_like_huggingface,
-) -> object:
+def load_image(value: dict[str, Any], feature: datasets.Image, location: str) -> object:
     """Convert a {"bytes", "path"} dict to the same image that `feature.decode_example` would return.
 
-    For embedded and local files, the image is created by `open_image(file_bytes, location)`. `location` identifies
-    the column in error messages.
+    `location` identifies the column in error messages.
     """
     file = value["bytes"]
     if file is None and os.path.isfile(value["path"] or ""):
         file = Path(value["path"]).read_bytes()
     if file is None:
         return feature.decode_example(value)
-    image = open_image(file, location)
+    image: Any = originals.open_like_huggingface(file, location)
     mode = getattr(feature, "mode", None)
     if mode and mode != image.mode:
         return image.convert(mode)
