@@ -17,15 +17,15 @@ if TYPE_CHECKING:
     import torch
 
 
-def _unchanged(batch: object) -> object:
+def unchanged(batch: object) -> object:
     return batch
 
 
 class Transfer(NamedTuple):
     """The two stages that move a batch to pinned memory or to a device."""
 
-    start: Callable[[Any], Any] = _unchanged  # may run in the background, before the training loop asks for the batch
-    finish: Callable[[Any], Any] = _unchanged  # turns the result of start into the batch, on the training loop's thread
+    start: Callable[[Any], Any] = unchanged  # may run in the background, before the training loop asks for the batch
+    finish: Callable[[Any], Any] = unchanged  # turns the result of start into the batch, on the training loop's thread
     new_thread: Callable[[], ThreadPoolExecutor] | None = None  # creates the thread for start, if it needs one
     max_started: int = sys.maxsize  # limits the batches between start and finish, including the one being delivered
 

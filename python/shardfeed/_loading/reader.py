@@ -28,6 +28,7 @@ from typing import TYPE_CHECKING, Any, cast
 from .._base.warning import warn
 from .._batches.batch import Batch
 from .._batches.step import Step
+from .._batches.transfer import unchanged
 from .._data.bad_rows import ALL
 from .._data.draws import describe_fixed_draw
 from .._data.source import Source
@@ -222,7 +223,7 @@ class Reader:
     def _create_layout(self) -> None:
         """Create the Layout that converts the reader process's shared memory buffers into batches."""
         files = self.source.files
-        convert: Callable[[NDArray[Any]], object] = _identity
+        convert: Callable[[NDArray[Any]], object] = unchanged
         if self.tensors:
             import torch
 
@@ -576,7 +577,3 @@ def _stop_process(feed: Feed) -> None:
 def _is_check_due(step: int, steps: int) -> bool:
     """Report whether to look for changes to a Stream's transform at `step` of an iteration with `steps` batches."""
     return step < _CHECK_INTERVAL or step % _CHECK_INTERVAL == 0 or step == steps - 1
-
-
-def _identity(array: object) -> object:
-    return array

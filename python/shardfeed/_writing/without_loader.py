@@ -6,6 +6,7 @@ import sys
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import Any
 
+from .._batches.transfer import unchanged
 from .._random.seeds import like_a_worker, seeder
 from .._workers.outputs.copying import copy_row
 from .._workers.outputs.errors import Failure
@@ -29,7 +30,7 @@ def blocks(
         return (reader[number] for number in range(len(reader)))
     count = min(workers, len(reader))
     loader: Iterable[tuple[range, Block | RowError]] = sys.modules["torch"].utils.data.DataLoader(
-        reader, None, num_workers=count, collate_fn=_identity
+        reader, None, num_workers=count, collate_fn=unchanged
     )
     return _iterate_and_shut_down(iter(loader))
 
@@ -44,10 +45,6 @@ def _iterate_and_shut_down(blocks: Any) -> Iterator[tuple[range, Block | RowErro
     finally:
         if hasattr(blocks, "_shutdown_workers"):
             blocks._shutdown_workers()
-
-
-def _identity(block: object) -> object:
-    return block
 
 
 class _BlockDataset:

@@ -20,6 +20,7 @@ import torch
 from torch.utils.data import dataloader, get_worker_info
 
 from ..._base.devices import default_device_type
+from ..._batches.transfer import unchanged
 from ..._pace.pacer import Pacer
 from ..._pace.usage import Cost, Stopwatch
 from ..._workers.outputs.errors import Failure
@@ -46,7 +47,7 @@ class TorchPool:
             batch_size=None,
             sampler=self._tasks,
             num_workers=loader.num_workers,
-            collate_fn=_unchanged,
+            collate_fn=unchanged,
             timeout=loader.timeout,
             multiprocessing_context=loader.multiprocessing_context,
             generator=torch.Generator(default_device_type()),  # avoids consuming numbers from the global generator
@@ -158,7 +159,3 @@ class _TaskDataset(torch.utils.data.Dataset[Any]):
         except Exception as error:
             failed = Result(failure=Failure(error, f"the worker_init_fn of DataLoader worker {info.id}"))
             return lambda task: failed
-
-
-def _unchanged(answer: object) -> object:
-    return answer
