@@ -62,7 +62,7 @@ class ColumnDetector:
         answer = self._run_in_subprocess(job, run_job)
         # If the job failed there, or produced only errors, the TrialProcess itself may be the cause.
         if answer is None or (answer.has_bad_rows and not answer.has_rows):
-            return _run_in_process(job, run_job)
+            return jobs.encode(*run_job(job))
         if answer.has_rows:  # the usual case
             self._record_detected_columns(job.transform, answer.keys)
             return [answer.result]
@@ -71,7 +71,7 @@ class ColumnDetector:
         if self._empty_jobs <= _MAX_EMPTY_JOBS:
             return [answer.result]
         # After that many, suspect that it drops the rows because of errors that occur only in the TrialProcess.
-        return _run_in_process(job, run_job)
+        return jobs.encode(*run_job(job))
 
     def _run_in_subprocess(self, job: jobs.Job, run_job: RunJob) -> _TrialResult | None:
         """Call run_job(job) in the throwaway process, which is started on demand. Return None if that fails."""
@@ -115,12 +115,6 @@ class ColumnDetector:
         if self._trial is not None:
             self._trial.close()
             self._trial = None
-
-
-def _run_in_process(job: jobs.Job, run_job: RunJob) -> list[Any]:
-    """Run a job in this process, and return its encoded result."""
-    description, columns = run_job(job)
-    return jobs.encode(description, columns)
 
 
 def _run_trial_job(run_job: RunJob, job: jobs.Job) -> _TrialResult:
