@@ -131,7 +131,7 @@ class ReaderSpec:
             stack=stack,
             to_reseed=to_reseed,
         )
-        reader = self._create_reader(context, generator_watch)
+        reader = self.reader(self, context, generator_watch)
         if self.init is not None:
             publish_origins(context.status)
         read = reader if to_reseed is None else partial(_read_with_reseeding, reader, to_reseed)
@@ -145,11 +145,7 @@ class ReaderSpec:
         generator_watch = (
             GeneratorWatch([self.dataset, self.collate_fn], in_main_process=True) if self.watches else None
         )
-        return self._create_reader(context, generator_watch)
-
-    def _create_reader(self, context: WorkerContext, generator_watch: GeneratorWatch | None) -> Reader:
-        reader_class = self.reader  # MapReader or IterableReader
-        return reader_class(self, context, generator_watch)
+        return self.reader(self, context, generator_watch)
 
     def may_use_random_numbers(self) -> bool:
         """Report whether reading a batch may use random numbers, which is the case if it runs any user code."""
