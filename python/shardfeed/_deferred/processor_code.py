@@ -13,6 +13,8 @@ from collections.abc import Iterator
 from types import CodeType, FunctionType, GetSetDescriptorType
 from typing import Any
 
+from .._workers.inspection.reach import referenced_names
+
 _TRUSTED_PACKAGES = (sys.stdlib_module_names | {"transformers", "huggingface_hub", "numpy", "PIL"}) - {"unittest"}
 # These modules pass other libraries only arrays that they created themselves.
 _SHARED_STEPS = ("transformers.image_transforms", "transformers.image_utils")
@@ -67,6 +69,4 @@ def _resolve_names(
 
 @functools.lru_cache(1024)
 def _names_in_code(code: CodeType) -> frozenset[str]:
-    return frozenset(code.co_names).union(
-        *(_names_in_code(each) for each in code.co_consts if isinstance(each, CodeType))
-    )
+    return frozenset(referenced_names(code))
