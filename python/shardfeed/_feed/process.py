@@ -17,6 +17,7 @@ import weakref
 from contextlib import suppress
 from typing import Any, Callable, Deque, Dict, List, Optional, Sequence, Set, Tuple
 
+from .._base.forks import after_fork
 from .._base.frames import Receiver
 from .._base.memory_files import name_for_go
 from .calls import WARNING_CATEGORIES, Calls, Ended, query_wait_reason, decode_failure, timeout_error, timeout_fields, warn_once
@@ -41,13 +42,10 @@ FORKED = (
 _feeds: "weakref.WeakSet[Feed]" = weakref.WeakSet()
 
 
+@after_fork
 def _after_fork() -> None:
     for feed in list(_feeds):
         feed.forked = True
-
-
-if hasattr(os, "register_at_fork"):  # Windows has none
-    os.register_at_fork(after_in_child=_after_fork)
 
 
 class Stream:

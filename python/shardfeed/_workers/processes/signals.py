@@ -6,11 +6,12 @@ checkpoint. Workers are still killed when the training process exits (lifeline.p
 
 from __future__ import annotations
 
-import os
 import signal
 import threading
 from collections.abc import Iterator
 from contextlib import contextmanager, nullcontext
+
+from ..._base.forks import after_fork
 
 _SCHEDULER_SIGNALS = [
     getattr(signal, name) for name in ("SIGTERM", "SIGHUP", "SIGUSR1", "SIGUSR2") if hasattr(signal, name)
@@ -66,8 +67,7 @@ def ignore_job_signals() -> None:
         if signal.getsignal(number) != signal.SIG_IGN:
             signal.signal(number, _do_nothing)  # unlike SIG_IGN, a handler isn't inherited by subprocesses
             signal.siginterrupt(number, False)  # restart any system call that the signal interrupts
-    if hasattr(os, "register_at_fork"):
-        os.register_at_fork(after_in_child=_restore_default_handlers)
+    after_fork(_restore_default_handlers)
     signal.pthread_sigmask(signal.SIG_UNBLOCK, _SCHEDULER_SIGNALS)
 
 
