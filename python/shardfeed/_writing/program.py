@@ -131,10 +131,8 @@ class SubprocessSession(WriterSession):
                 fcntl.fcntl(self.input, fcntl.F_SETPIPE_SZ, 1 << 20)
 
     def __exit__(self, exc_type: type[BaseException] | None, *_: object) -> None:
-        try:
+        with suppress(BrokenPipeError):  # the process has exited; its error is read below
             self.input.close()
-        except BrokenPipeError:
-            pass  # the process has exited; its error is read below
         try:
             message = self.errors.read().decode(errors="replace").strip()
         except KeyboardInterrupt:  # if the process already has all its input, it would complete the write
