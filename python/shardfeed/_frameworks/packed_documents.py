@@ -63,16 +63,25 @@ def _is_packed(arguments: Mapping[str, Any]) -> bool:
     if "attention_mask" in arguments or not isinstance(positions, torch.Tensor) or positions.is_meta:
         return False
     if torch.compiler.is_compiling() and torch.is_grad_enabled():
-        return "use_cache" not in arguments  # reading the positions would split the graph, and training needs no cache
+        # Reading the positions would split the graph, and training needs no cache.
+        return "use_cache" not in arguments or bool(_latest.shapes)
     if positions.ndim == 3 and len(positions) == 4:  # the other three axes locate image tokens
         positions = positions[0]
     return positions.ndim == 2 and bool((positions[:, 1:] <= positions[:, :1]).any())
 
 
+def _without_empty_mask(arguments: Mapping[str, Any]) -> Mapping[str, Any]:
+    """Return the arguments without an attention_mask that marks no padding."""
+    torch, mask = sys.modules["torch"], arguments.get("attention_mask")
+    if isinstance(mask, torch.Tensor) and not torch.compiler.is_compiling() and not mask.is_meta and mask.all():
+        return {name: value for name, value in arguments.items() if name != "attention_mask"}
+    return arguments
+
+
 def _report_leak(config: Any, arguments: Mapping[str, Any]) -> None:
     """Raise ValueError if documents attend to each other in this call. Only warn if that is allowed or uncertain."""
     remedy = _attention_leak_advice(config, arguments)
-    is_certain = bool(remedy) and _is_packed(arguments)
+    is_certain = bool(remedy) and _is_packed(_without_empty_mask(arguments))
     if remedy and not is_certain:
         # The program may have omitted the boundaries from the first call, because its model does not support them.
         is_other_input = _latest.checked_types or _has_cache(arguments) or "attention_mask" in arguments

@@ -514,8 +514,7 @@ class Loader:
         if position.owner is active:
             position.advance(None)
         if claim is not None:
-            position.loops.note_end(claim.loop)
-            position.save_check.note_end(claim, claim.loop.epoch)
+            position.record_end(claim)
         times.end_wait(is_recent=False)
         if not self._keeps_position():
             _frameworks.resumes.note_end(times)

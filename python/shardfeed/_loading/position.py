@@ -82,6 +82,7 @@ class IterationProgress:
     is_running: bool = True
     was_cut_off: bool = False  # whether Loader.close has ended it, rather than the training loop
     is_zipped: bool = False  # whether it began right after another loader's iteration, as for b in zip(a, b)
+    chosen_epoch: int | None = None  # its epoch, if the program has set that since the previous iteration
 
 
 class _FirstIteration(NamedTuple):
@@ -412,7 +413,7 @@ class Position:
         if self._is_newly_loaded:
             self._first = _FirstIteration(progress, FirstRequest(), loaded, loaded_epoch, self._told)
             self._is_newly_loaded = False
-        loop.epoch, self._chosen_epoch = self._chosen_epoch, None
+        progress.chosen_epoch, self._chosen_epoch = self._chosen_epoch, None
         progress.is_zipped = self.save_check.is_other_loader_iterating()
         self.save_check.note_start(progress, lambda: progress.is_running)
         return progress
@@ -444,7 +445,15 @@ class Position:
         reader.record_delivery(step)
         if self.save_check.unconfirmed:
             may_be_peek = not is_several_steps(progress.batches_delivered)
-            self.save_check.note_next(progress, has_batch=True, may_be_peek=may_be_peek, epoch=loop.epoch)
+            self.save_check.note_next(progress, has_batch=True, may_be_peek=may_be_peek, epoch=progress.chosen_epoch)
+
+    def record_end(self, progress: IterationProgress) -> None:
+        """Record that an iterator has raised StopIteration."""
+        was_evaluation = progress.loop.is_evaluation
+        self.loops.note_end(progress.loop)
+        if was_evaluation and not progress.loop.is_evaluation:
+            self._training = None
+        self.save_check.note_end(progress, progress.chosen_epoch)
 
     def _switch_to(self, progress: IterationProgress) -> None:
         """Make `progress` the iteration whose position state_dict reports. A Loader can have several open iterators."""
@@ -546,7 +555,7 @@ class Position:
         self.loops.note_save(end_epoch)
         self._warn_if_untracked()
         if not is_endless(reader):
-            end_epoch = end_epoch or (not back and self._is_at_step_limit())
+            end_epoch |= not back and self.step is not None and self.step.number + 1 == self.loops.step_limit
             self._record_save_expectation(back, end_epoch)
         elif end_epoch:
             raise ValueError(
@@ -557,14 +566,6 @@ class Position:
             self._first = None  # the program means to leave the epoch
         state = self.state(reader, back, end_epoch)
         return self._marks_for(state, reader, back).add_to(with_fingerprint(state, reader))
-
-    def _is_at_step_limit(self) -> bool:
-        """Report whether the program will evidently read no more batches of the current epoch."""
-        progress = self._progress
-        if progress is None or self.step is None:
-            return False
-        is_open = progress.iteration._is_in_loop() or progress.was_cut_off
-        return self.loops.is_at_limit(self.step.number + 1, is_open)
 
     def _marks_for(self, state: State, reader: Reader, back: int) -> Marks:
         """Return the marks for `state`, which is the position as of `back` next() calls ago."""

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
+from .._base.call_stack import BatchRequest
 from .._base.warning import refuse_resume
 from .detection import is_evaluating
 
@@ -23,10 +24,14 @@ class Loop:
     """How the program uses one iteration."""
 
     is_evaluation: bool
+    request: BatchRequest  # where the program has requested its first batch
     ignores_state: bool = False  # whether it has started a new epoch, although a state was loaded
-    epoch: int | None = None  # the epoch that the program has set for it
     position: int = 0  # the number of its next batch
     was_saved: bool = False  # whether the program has saved a state after its latest batch
+
+    def repeats(self, earlier: Loop) -> bool:
+        """Report whether the same loop of the program has read `earlier`, rather than a warm-up or a preview."""
+        return (self.request.code_id, self.request.offset) == (earlier.request.code_id, earlier.request.offset)
 
 
 class Loops:
@@ -43,8 +48,7 @@ class Loops:
         self.latest: Loop | None = None  # the iteration that has delivered the latest batch
         self._training: Loop | None = None  # the latest unfinished training iteration that was more than a peek
         self._continues_training = False  # whether a training iteration has just ended with gradients disabled
-        self._limit = step_limit  # the position at which the program has left an earlier iteration, or 0
-        self._is_limit_confirmed = step_limit > 0
+        self._limit = step_limit  # the position at which the program has left the previous epoch, or 0
 
     @property
     def evaluates(self) -> bool:
@@ -54,45 +58,47 @@ class Loops:
     @property
     def step_limit(self) -> int:
         """The number of batches after which the program is known to leave each epoch, or 0."""
-        return self._limit if self._is_limit_confirmed and self.infers_limit else 0
+        is_other_loop = self.latest is not None and self.latest is not self._training and not self.latest.is_evaluation
+        return 0 if not self.infers_limit or (is_other_loop and self._training is not None) else self._limit
 
     def begin(self) -> Loop:
         """Return the Loop of an iteration that is asked for its first batch."""
         # An evaluation may take its batches from the training loop's endless iterator, and so start its next epoch.
         continues_training, self._continues_training = self._continues_training, False
-        return Loop(is_evaluation=is_evaluating() and not continues_training)
+        return Loop(is_evaluating() and not continues_training, BatchRequest.current())
 
     def note_batch(self, loop: Loop, position: int, is_several_steps: bool) -> None:
         """Record that an iteration has delivered the batch before `position`. It may turn out to be no evaluation."""
         if loop.is_evaluation:
-            is_checkpointed = loop.was_saved and loop is self.latest  # as by a loop that fetches without gradients
-            if is_checkpointed or not is_evaluating():
-                if loop.ignores_state:
-                    refuse_resume(_EVALUATION_TRAINS)
-                loop.is_evaluation = False
-                self.has_trained &= not is_checkpointed
+            self._reconsider(loop)
         elif self.latest is not None and self.latest.is_evaluation:
             self.has_evaluated = True
         self.latest = loop
         loop.position, loop.was_saved = position, False
-        if loop.is_evaluation or not is_several_steps:
+        if loop.is_evaluation:
             return
-        if loop is not self._training:
-            self._begin_training(loop)
-        if position > self._limit > 0:
-            self._limit = 0
+        left = self._training
+        if loop is not left and left is not None and loop.repeats(left):
+            self._training, self._limit = loop, left.position if left.position > position else 0
+        elif loop is not left and is_several_steps:
+            self._training, self._limit = loop, self._limit if left is None else 0
+            self.has_trained |= not is_evaluating()
+        if loop is self._training and position > self._limit > 0:  # the epochs differ in length
+            self.infers_limit = False
 
-    def _begin_training(self, loop: Loop) -> None:
-        left, self._training = self._training, loop
-        self.has_trained |= not is_evaluating()
-        if left is not None:
-            # A single short iteration may also have been a warm-up.
-            has_next_epoch = left.epoch is not None and loop.epoch is not None and loop.epoch > left.epoch
-            self._is_limit_confirmed = left.was_saved or has_next_epoch or left.position == self._limit
-            self._limit = left.position
+    def _reconsider(self, evaluation: Loop) -> None:
+        """Treat an evaluation as training if it is continued with gradients, or directly after a save."""
+        is_checkpointed = evaluation.was_saved and evaluation is self.latest  # the loop only fetches without gradients
+        if is_checkpointed or not is_evaluating():
+            if evaluation.ignores_state:
+                refuse_resume(_EVALUATION_TRAINS)
+            evaluation.is_evaluation = False
+            self.has_trained &= not is_checkpointed
 
     def note_end(self, loop: Loop) -> None:
         """Record that an iteration has raised StopIteration."""
+        if loop.is_evaluation and not is_evaluating():
+            self._reconsider(loop)
         if not loop.is_evaluation:
             self._training, self._limit = None, 0
             self._continues_training = is_evaluating()
@@ -115,15 +121,3 @@ class Loops:
         self.has_saved |= not self.latest.is_evaluation
         if not (self.evaluates and is_evaluating()):
             self.latest.was_saved = True
-        if self.latest.is_evaluation and self._training is not None:
-            self._training.was_saved = True
-
-    def is_at_limit(self, position: int, is_open: bool) -> bool:
-        """Report whether an iteration's `position` is the one at which the program has left the previous iteration.
-
-        `is_open` means that the program could still continue it.
-        """
-        if not self.infers_limit or not self._limit or position != self._limit:
-            return False
-        self._is_limit_confirmed |= not is_open
-        return self._is_limit_confirmed

@@ -409,6 +409,13 @@ def test_list_of_names_that_are_not_the_rows_may_be_reordered(names):
     assert rows(loaded(shuffled(resumed), save_inside_loop(shuffled(saved), 2))) == rows(shuffled(Files()))[8:]
 
 
+def test_reordered_files_with_several_rows_each_are_refused():
+    saved, resumed = Files(), Files()
+    saved.videos, resumed.videos = ["a.mp4", "b.mp4"], ["b.mp4", "a.mp4"]
+    with pytest.raises(ValueError, match="dataset.videos has the same file names in a different order"):
+        rows(loaded(shuffled(resumed), save_inside_loop(shuffled(saved), 2)))
+
+
 def test_newly_signed_urls_resume():
     def make(signature):
         return shuffled(Files("https://example.invalid/data", entry=lambda url: f"{url}?key={signature}"))

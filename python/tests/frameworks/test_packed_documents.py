@@ -94,6 +94,25 @@ def test_compiled_model_has_no_graph_break(batch, select):
     assert compiled(**select(batch)).loss.item() == loss_without_packing(model)
 
 
+def test_compiled_model_ignores_use_cache_for_a_packed_batch(batch):
+    model = make_model()
+    loss = torch.compile(model, backend="eager")(**positions_only(batch), use_cache=True).loss
+    assert loss.item() == loss_without_packing(model)
+
+
+def test_mask_without_padding_is_refused(batch):
+    with pytest.raises(ValueError, match="Call the model without an attention_mask"):
+        make_model()(**positions_only(batch), attention_mask=torch.ones_like(batch["input_ids"]))
+
+
+def test_first_of_four_position_axes_marks_the_documents(batch):
+    from shardfeed._frameworks.packed_documents import _is_packed
+
+    image_axes = torch.zeros(3, 1, 8, dtype=torch.long)
+    assert _is_packed({"position_ids": torch.cat([batch["position_ids"][None], image_axes])})
+    assert not _is_packed({"position_ids": torch.cat([torch.arange(8).view(1, 1, 8), image_axes])})
+
+
 def test_other_inputs_keep_their_cache(batch):
     model, ids = make_model(), torch.tensor([[0, 0, 1, 2], [3, 4, 5, 6]])
     mask = (ids != 0).long()

@@ -415,9 +415,9 @@ def test_step_limit_is_known_from_the_second_epoch_on(new_loader, saves_in_loop,
 
     whole = check_resumes(program, new_loader, except_steps=[3])
     # A resumed run knows the limit at once.
-    resumed = run(program, new_loader, next(each for each in whole.checkpoints if each[0] == 6))
-    checkpoint = next(each for each in resumed.checkpoints if each[0] == 9)
-    assert run(program, new_loader, checkpoint).batches == whole.batches[9:]
+    resumed = run(program, new_loader, next(each for each in whole.checkpoints if each[0] > 3))
+    checkpoint = next(each for each in resumed.checkpoints if each[0] % 3 == 0)
+    assert run(program, new_loader, checkpoint).batches == whole.batches[checkpoint[0] :]
 
 
 @pytest.mark.parametrize("cls", [DataLoader, Loader])
@@ -430,19 +430,61 @@ def test_step_limit_with_a_kept_iterator_and_set_epoch(cls):
             if epoch > 0:
                 run.save()
 
-    check_resumes(program, lambda: distributed(cls), except_steps=[] if cls is DataLoader else [6])
+    check_resumes(program, lambda: distributed(cls))
 
 
 @each_plain_loader
 def test_warm_up_is_no_step_limit(new_loader):
     def program(run):
         if not run.state:
-            list(itertools.islice(run.loader, 3))
+            for _ in range(2):
+                list(itertools.islice(run.loader, 3))
         for batch in itertools.islice(run.loader, STEPS - 1 - run.step):
             run.train(batch)
             run.save()
 
     check_resumes(program, new_loader)
+
+
+@each_plain_loader
+def test_limit_is_forgotten_once_an_epoch_exceeds_it(new_loader):
+    def program(run):
+        for limit in 2, 4, 4:
+            for batch in itertools.islice(run.loader, limit):
+                run.train(batch)
+                run.save()
+
+    whole = run(program, new_loader)
+    for step in 8, 9:
+        assert run(plain_steps, new_loader, whole.checkpoints[step - 1]).batches[0] == whole.batches[step]
+
+
+def plain_steps(run):
+    for batch in run.loader:
+        run.train(batch)
+
+
+@each_plain_loader
+def test_loop_that_fetches_every_other_batch_without_gradients_resumes(new_loader):
+    def program(run):
+        batches = itertools.chain.from_iterable(itertools.repeat(run.loader))
+        while run.step < 13:
+            with torch.set_grad_enabled(run.step % 2 == 1):
+                batch = next(batches)
+            run.train(batch)
+            run.save()
+
+    check_resumes(program, new_loader)
+
+
+def test_back_does_not_rewind_into_an_evaluation_between_epochs():
+    def program(run):
+        for _ in run.epochs():
+            plain_steps(run)
+            run.evaluate()
+            run.save(back=1)
+
+    check_resumes(program, shuffled)
 
 
 @each_loader

@@ -87,8 +87,16 @@ def find_changes(saved: Mapping[str, DataPart], dataset: UserDataset, samples_al
     """
     for found in _find_parts(dataset):
         old = saved.get(found.where)
-        if old is not None and found.has_all_rows and old.length == dataset_length(found.value):
+        if old is not None and _may_be_data(found) and old.length == dataset_length(found.value):
             yield from _compare(old, found, is_read_in_full=samples_all_rows and old.length == dataset_length(dataset))
+
+
+def _may_be_data(found: _Found) -> bool:
+    """Report whether a part has an entry for each row, or lists files of one type, such as shards or videos."""
+    if found.has_all_rows:
+        return True
+    first, last = (PurePath(_path_of(found.value[index])).suffix for index in (0, -1))
+    return first == last != ""
 
 
 def find_correction(dataset: UserDataset) -> str:
@@ -121,7 +129,7 @@ def _compare(old: DataPart, found: _Found, is_read_in_full: bool) -> Iterator[Ch
             "Sort the results of os.listdir and glob, since their order differs between machines.",
             may_be_new_data and is_read_in_full,  # otherwise a different part of the list is now held out
         )
-    else:
+    elif found.has_all_rows:  # any other list may have nothing to do with the rows
         yield Change(f"{changed} {found.where} has different file names. Resume with the same files.", may_be_new_data)
 
 
