@@ -71,7 +71,7 @@ class Run:
 
 
 def run(program, new_loader, checkpoint=None):
-    torch.manual_seed(0)
+    seed_globals(0)
     with new_loader() as loader:
         started = Run(loader, checkpoint)
         program(started)
@@ -380,6 +380,17 @@ def test_evaluation_without_workers_has_the_noise_of_pytorch(reseed):
             yield torch.cat(list(cls(Noise(), 2, generator=torch.Generator().manual_seed(0)))).tolist()
 
     assert list(passes(DataLoader)) == list(passes(data.DataLoader))
+
+
+def test_generator_that_fetches_without_gradients_resumes_its_augmentation():
+    def program(run):
+        batches = torch.no_grad()(endless)(run)
+        while run.step < 13:
+            run.train(next(batches))
+            if run.step > 1:
+                run.save()
+
+    check_resumes(program, lambda: DataLoader(Noise(), 2, generator=torch.Generator().manual_seed(0)))
 
 
 def test_loop_that_fetches_without_gradients_keeps_its_seeded_augmentation():
