@@ -54,7 +54,8 @@ func main() {
 	ctx := context.Background()
 	world, err := rendezvous.FromEnv() // RANK, WORLD_SIZE, LOCAL_RANK
 	check(err)
-	process, err := backend.Config{CPU: !*gpu, GPU: *gpu}.Join(ctx, world) // init_process_group, set_device
+	config := backend.Config{CPU: !*gpu, GPU: *gpu, Precision: "float32"} // the same losses on CPUs and GPUs
+	process, err := config.Join(ctx, world)                               // init_process_group, set_device
 	check(err)
 	defer process.Close() // destroy_process_group
 	if world.Rank != 0 {
