@@ -31,6 +31,11 @@ const prelude = `
 #include <nccl.h>
 
 template <class R, class... A> std::tuple<A...> parameters(R (*)(A...));
+// In C++, cublasGemmEx has a second overload. This selects the one that the library exports, or fails to compile.
+#define GEMM_EX cublasHandle_t, cublasOperation_t, cublasOperation_t, int, int, int, const void *, \
+	const void *, cudaDataType, int, const void *, cudaDataType, int, const void *, void *, cudaDataType, int, \
+	cublasComputeType_t, cublasGemmAlgo_t
+std::tuple<GEMM_EX> parameters(cublasStatus_t (*)(GEMM_EX));
 #define QUOTE(f) #f
 #define SYMBOL(f) std::string_view(QUOTE(f))
 #define COUNT(f) std::tuple_size_v<decltype(parameters(f))>
