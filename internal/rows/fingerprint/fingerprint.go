@@ -29,8 +29,9 @@ const (
 // Files is the fingerprint of all sources of a run. The zero value means that nothing is known, as in the cursors that
 // migrate.go handles.
 type Files struct {
-	Sources   []Source // indexed by the source's ID in the run
-	Selection string   // a hash of pipeline.Config.Select, or "" if that is nil
+	Sources     []Source // indexed by the source's ID in the run
+	Selection   string   // a hash of pipeline.Config.Select, or "" if that is nil
+	IsCorrected bool     // whether the sources have any of CorrectionsAfterV13
 }
 
 // Source is the fingerprint of the files of one source. The zero value means that the files are unknown.
@@ -100,7 +101,7 @@ func (saved Files) Mismatch(current Files) string {
 
 // Prefix returns the text that precedes the rest of a cursor's Order. It is empty if nothing is known.
 func (f Files) Prefix() string {
-	if !f.IsKnown() {
+	if !f.IsKnown() && !f.IsCorrected {
 		return ""
 	}
 	var entries []string
@@ -109,6 +110,9 @@ func (f Files) Prefix() string {
 	}
 	if f.Selection != "" {
 		entries = append(entries, selectionKey+f.Selection)
+	}
+	if f.IsCorrected {
+		entries = append(entries, correctedEntry)
 	}
 	return formatStart + strings.Join(entries, " ") + formatEnd
 }
@@ -156,6 +160,8 @@ func decodeFiles(text string) (f Files, ok bool) {
 	for entry := range strings.FieldsSeq(text) {
 		if selection, found := strings.CutPrefix(entry, selectionKey); found {
 			f.Selection = selection
+		} else if entry == correctedEntry {
+			f.IsCorrected = true
 		} else if !strings.HasPrefix(entry, processKey) {
 			source, ok := decodeSource(entry)
 			if !ok {

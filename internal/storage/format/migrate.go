@@ -4,6 +4,7 @@ import (
 	"context"
 	"strings"
 
+	"github.com/shardfeed/shardfeed/internal/rows/fingerprint"
 	"github.com/shardfeed/shardfeed/internal/rows/traits"
 )
 
@@ -12,6 +13,11 @@ import (
 //
 // A correction is stored and replayed like a warning (see [Warn]), but is shown only if such a position is loaded.
 func NoteCorrection(ctx context.Context, reason string) { Warn(ctx, traits.CorrectionPrefix+reason) }
+
+// NoteCorrectionAfterV13 is like NoteCorrection, for rows or labels that v0.13.0 also read differently.
+func NoteCorrectionAfterV13(ctx context.Context, reason string) {
+	NoteCorrection(ctx, fingerprint.AfterV13+reason)
+}
 
 // CutCorrection returns the reason that was passed to NoteCorrection. ok is false if message is a warning.
 func CutCorrection(message string) (reason string, ok bool) {
