@@ -1,6 +1,6 @@
 package discover
 
-// This file finds directories of images and of their masks or labels, whose files would become separate rows.
+// This file finds images and their masks or labels, which would become separate rows.
 
 import (
 	"fmt"
@@ -10,7 +10,7 @@ import (
 	"github.com/shardfeed/shardfeed/internal/storage/format/folder"
 )
 
-// doubtMasks records a doubt if one directory of d contains images or arrays, and another their masks or labels.
+// doubtMasks records a doubt if d contains images or arrays together with their masks or labels.
 func (s *search) doubtMasks(d *Found) {
 	if d.Format == nil || len(d.Files) == 0 {
 		return
@@ -33,5 +33,13 @@ func (s *search) doubtMasks(d *Found) {
 			Files:  []string{images.Files[0].Name, masks.Files[0].Name},
 			Advice: "to pair images with masks, " + advice,
 		})
+	} else if d.Format.ImageFolder {
+		if image, mask, found := format.FindMasksBesideImages(d.Format.RowFiles(d.Files)); found {
+			s.doubt(format.Doubt{
+				Cause:  s.path + ": most images seem to have a mask beside them, but each file would be a separate row",
+				Files:  []string{image, mask},
+				Advice: "to pair images with masks, " + advice,
+			})
+		}
 	}
 }

@@ -12,7 +12,7 @@ import (
 	"github.com/shardfeed/shardfeed/internal/storage/source"
 )
 
-// This file finds directories of images and of their masks or labels, on disk or in an archive, by their names.
+// This file finds images and their masks or labels, on disk or in an archive, by their names.
 
 const maxSiblingDirs = 8 // more directories than this are classes
 
@@ -49,8 +49,8 @@ func FindMaskDirs(
 	return images, masks, found
 }
 
-// isImageDir reports whether a directory's name suggests a model's input images, as JPEGImages does.
-func isImageDir(name string) bool { return imageDirPattern().MatchString(name) }
+// IsImageDir reports whether a directory's name suggests a model's input images, as JPEGImages does.
+func IsImageDir(name string) bool { return imageDirPattern().MatchString(name) }
 
 // isMaskDir reports whether a directory's name suggests the masks or labels of images in another directory.
 func isMaskDir(name string) bool {
@@ -122,8 +122,8 @@ func groupByDirName(files []source.File, relPath func(source.File) string, depth
 // the directory of the images may have any name.
 func findMasksAmong(dirs []*NamedDir, areArrays bool) (images, masks *NamedDir, found bool) {
 	mayContainImages := func(dir, masks *NamedDir) bool {
-		isSplitWithMasks := splitname.HasAny(dir.Name) && strings.HasPrefix(masks.Name, dir.Name) // train and train_masks
-		return !isMaskDir(dir.Name) && (areArrays || isSplitWithMasks || isImageDir(dir.Name))
+		isSplitWithMasks := splitname.HasAny(dir.Name) && (strings.HasPrefix(masks.Name, dir.Name) || hasMaskWord(masks.Name)) // train and annotations
+		return !isMaskDir(dir.Name) && (areArrays || isSplitWithMasks || IsImageDir(dir.Name))
 	}
 	for _, masks := range dirs {
 		for _, images := range dirs {
@@ -147,6 +147,46 @@ func findMasksAmong(dirs []*NamedDir, areArrays bool) (images, masks *NamedDir, 
 		}
 	}
 	return nil, nil, false
+}
+
+// FindMasksBesideImages returns an image and its mask if most of samples form such pairs within their directories, as 7.png
+// or 7_sat.jpg does with 7_mask.png.
+func FindMasksBesideImages(samples []source.File) (image, mask string, found bool) {
+	// Probe a few hundred names at most first. The stride has no factor in common with the two or three files of a sample.
+	stride := 6*(len(samples)/400) + 1
+	hasMask := false
+	for i := 0; i < len(samples) && !hasMask; i += stride {
+		_, hasMask = maskKey(samples[i].Name)
+	}
+	if !hasMask {
+		return "", "", false
+	}
+	images := map[string]string{}
+	for _, f := range samples {
+		if key, isMask := maskKey(f.Name); !isMask && !classDirPattern().MatchString(path.Base(f.Name)) {
+			images[key] = f.Name
+			images[strings.TrimRight(key, "abcdefghijklmnopqrstuvwxyz ")] = f.Name
+		}
+	}
+	pairs := 0
+	for _, f := range samples {
+		if key, isMask := maskKey(f.Name); isMask && images[key] != "" {
+			image, mask, pairs = images[key], f.Name, pairs+1
+		}
+	}
+	return image, mask, 2*(2*pairs) > len(samples)
+}
+
+// maskKey returns the directory and the words of a file's name that an image shares with its mask, and whether the name is
+// that of a mask.
+func maskKey(name string) (key string, isMask bool) {
+	dir, base := path.Split(name)
+	tokens := tokenPattern().FindAllString(strings.ToLower(TrimExt(base)), -1)
+	i := slices.IndexFunc(tokens, isMaskDir)
+	if i > 0 {
+		tokens = tokens[:i]
+	}
+	return dir + strings.Join(slices.DeleteFunc(tokens, isImageOrMaskWord), " "), i >= 0 && !classDirPattern().MatchString(base)
 }
 
 // haveOneParentPerImage reports whether each image has its own directory with its masks, as in 7/images and 7/masks.
