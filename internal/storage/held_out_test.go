@@ -20,7 +20,7 @@ type heldOutCase struct {
 	rows        string // the rows of the dataset or, after an error, of the first path that the error suggests
 }
 
-var suggestedPath = regexp.MustCompile(`(?:open|such as) '([^']*)'( and set Options.Split to "train")?`)
+var suggestedPath = regexp.MustCompile(`(?:open|such as) '([^']*)'(?: \(\d+ of the \d+ files\))?( with Options.Split "\*")?`)
 
 // checkHeldOutCases opens each case locally and on the Hub, and follows the advice of any error.
 func checkHeldOutCases(t *testing.T, cases []heldOutCase) {
@@ -38,7 +38,7 @@ func checkHeldOutCases(t *testing.T, cases []heldOutCase) {
 						t.Fatalf("%+v: the error suggests no path: %v", c, err)
 					}
 					if advice[2] != "" {
-						opts.Split = "train"
+						opts.Split = "*"
 					}
 					var adviceErr error
 					if rows, adviceErr = readFirstColumn(t, advice[1], opts); adviceErr != nil {

@@ -5,7 +5,6 @@ package discover
 import (
 	"context"
 	"fmt"
-	"maps"
 	"path"
 	"slices"
 	"strings"
@@ -120,6 +119,10 @@ func guessSplitsBesideClasses(g splitGuess, relPaths []string) (better splitGues
 var nonClassWords = strings.Fields("query gallery probe unlabeled unlabelled unsup unsupervised extra pred predict prediction predictions " +
 	"inference submission public private mask masks label labels annotation annotations gt sample samples example examples")
 
+func hasNonClassWord(name string) bool {
+	return slices.ContainsFunc(splitname.Words(name), func(word string) bool { return slices.Contains(nonClassWords, word) })
+}
+
 // mayOmitClasses reports whether the only split of g may be the class train with its samples in subdirectories, so that
 // the directories beside it are the other classes. relPaths lists the samples.
 func mayOmitClasses(g splitGuess, relPaths []string) bool {
@@ -130,11 +133,10 @@ func mayOmitClasses(g splitGuess, relPaths []string) bool {
 	var inTraining []string
 	others := 0
 	for _, name := range level.names {
-		isNonClass := slices.ContainsFunc(splitname.Words(name), func(word string) bool { return slices.Contains(nonClassWords, word) })
 		isGeneric := splitname.Topic(name) == "" && len(splitname.Words(name)) > 0 // such as images
 		if splitname.Has(name, "train") {
 			inTraining = append(inTraining, level.subdirs[name]...)
-		} else if !isNonClass && !isGeneric && !saysHoldout(name) {
+		} else if !hasNonClassWord(name) && !isGeneric && !saysHoldout(name) {
 			others++
 		}
 	}
@@ -152,21 +154,20 @@ func (l classLevel) isRetrievalDataset() bool {
 }
 
 // listClassesBeside returns the training split if e is a directory such as val that lies among the training
-// classes. To avoid listing an unrelated parent, it first checks that one of the classes of d also exists there.
-func (e pathElement) listClassesBeside(ctx context.Context, d *Found) ([]siblingSplit, error) {
+// classes. To avoid listing an unrelated parent, it first checks that class, which e contains, also exists there.
+func (e pathElement) listClassesBeside(ctx context.Context, f *format.Format, class string) ([]siblingSplit, error) {
 	parent, name := e.parent, e.name
-	firstClass := slices.Min(slices.Collect(maps.Keys(outermostDirs(d.Files))))
-	if splitOfDir(name) == "" || len(listSibling(ctx, parent+firstClass+"/", d.Format).samples) == 0 {
+	if splitOfDir(name) == "" || len(listSibling(ctx, parent+class+"/", f).samples) == 0 {
 		return nil, nil // runSearch reports a storage failure
 	}
-	whole := listSibling(ctx, parent, d.Format)
+	whole := listSibling(ctx, parent, f)
 	if len(whole.samples) == 0 {
 		return nil, whole.err
 	}
 	inParent := newSearch(parent, whole.samples)
 	relPaths := make([]string, len(whole.samples))
-	for i, f := range whole.samples {
-		relPaths[i] = inParent.relPath(f)
+	for i, sample := range whole.samples {
+		relPaths[i] = inParent.relPath(sample)
 	}
 	g, ok := guessSplitsBesideClasses(splitGuess{unassigned: relPaths}, relPaths)
 	if !ok {

@@ -14,6 +14,7 @@ import (
 
 	"github.com/shardfeed/shardfeed/internal/files/slashpath"
 	"github.com/shardfeed/shardfeed/internal/files/splitname"
+	"github.com/shardfeed/shardfeed/internal/storage/discover/filelist"
 	"github.com/shardfeed/shardfeed/internal/storage/format"
 	"github.com/shardfeed/shardfeed/internal/storage/format/folder"
 	"github.com/shardfeed/shardfeed/internal/storage/source"
@@ -27,11 +28,12 @@ func (s *search) assignClasses(ctx context.Context, d *Found, splits splitFiles,
 		return
 	}
 	if s.isOneSplit() {
-		splits = splitFiles{"train": d.Files}
+		splits = s.splitsOfAllFiles(d.Files, splits)
 	}
 	found := s.findClasses(ctx, d, splits, dir)
 	classes := s.orderClasses(ctx, found.selected, found.train, found.nonTrain)
-	if s.Split == EveryFile {
+	isCorrected := s.noteClassCorrections(ctx, d, &found, classes, len(splits))
+	if s.Split == EveryFile && !isCorrected {
 		// Options.Split "*" ignores the splits below the path, so its outermost directories are usually the classes. The
 		// reader finds those by itself.
 		outermost := slices.Sorted(maps.Keys(outermostDirs(d.Format.RowFiles(d.Files))))
@@ -47,6 +49,28 @@ func (s *search) assignClasses(ctx context.Context, d *Found, splits splitFiles,
 		format.NoteCorrection(ctx, "the classes now have the labels of the training split")
 	}
 	d.Files, d.Classes = found.files, classes
+	s.checkUnlabeled(ctx, d, found)
+}
+
+// splitsOfAllFiles returns the splits whose directories are no classes, if all of files are read. inferred is their division
+// by the usual rules. Options.Split "*" ignores it, except for the directories that a pattern such as {val,test} names.
+func (s *search) splitsOfAllFiles(files []source.File, inferred splitFiles) splitFiles {
+	if s.Split != EveryFile {
+		if len(inferred.concat(inferred.names())) >= len(files) {
+			return inferred
+		}
+		return splitFiles{"train": files}
+	}
+	named := splitFiles{}
+	for _, f := range files {
+		dirs := strings.Split(path.Dir(s.relPath(f)), "/")
+		i := slices.IndexFunc(dirs[:len(dirs)-1], func(dir string) bool { return strings.Contains(s.pattern, dir) && splitOfDir(dir) != "" })
+		if i < 0 {
+			return splitFiles{EveryFile: files}
+		}
+		named[dirs[i]] = append(named[dirs[i]], f)
+	}
+	return named
 }
 
 // orderClasses returns the class names in label order, with one spelling of each. selected is the set of classes in the
@@ -70,7 +94,7 @@ func (s *search) orderClasses(ctx context.Context, selected, train, nonTrain map
 	return classes
 }
 
-// isOneSplit reports whether the selected files form one split, regardless of the keywords in their names.
+// isOneSplit reports whether all listed files are read together, regardless of the keywords in their names.
 func (s *search) isOneSplit() bool {
 	return s.Split == EveryFile || !s.isDir && (s.Split == "" || s.Split == allSplits)
 }
@@ -94,6 +118,9 @@ type classSets struct {
 	// wasTrainingOverlooked indicates that v0.12.0 did not find the training split next to the dataset's path, for example
 	// because it is named like trainset or has a broken link.
 	wasTrainingOverlooked bool
+	hasWrappedSplit       bool            // whether the selected files lie in a directory such as val/images, which is no class
+	unlabeled             []source.File   // the selected files without a class, in splits that have classes
+	hasUnlabeledDir       bool            // whether some of those are not directly beside class directories
 	trainingRoots         map[string]bool // the parents of the training split's class directories
 	trainingClutter       []source.File   // the files that the listing of the training split has skipped
 }
@@ -128,18 +155,24 @@ func (s *search) findClasses(ctx context.Context, d *Found, splits splitFiles, d
 			}
 		}
 	}
+	var ownClasses []string
+	for _, c := range own.classesByFile(samples, dir, map[string]bool{}) {
+		if c.name != "" {
+			ownClasses = append(ownClasses, c.name)
+		}
+	}
 	var siblings []siblingSplit
 	splitDir, hasSeveralDirs := own.splitDir(), false
 	if len(splits) > 1 || len(splitDir.trainingNames()) == 0 {
 		splitDir, hasSeveralDirs = own.firstHeldOutDir(), true
 	}
-	if len(splitDir.trainingNames()) > 0 && len(outermostDirs(d.Files)) > 0 {
+	if len(splitDir.trainingNames()) > 0 && len(ownClasses) > 0 {
 		var failure error
 		siblings, failure = splitDir.listSiblingSplits(ctx, d.Format)
 		found.wasTrainingOverlooked = len(siblings) > 0 && (hasSeveralDirs || !splitDir.isNamedLikeSplit() || siblings[0].hasBrokenLinks)
 		if hasTraining := len(siblings) > 0 && siblings[0].isTraining; !hasTraining && failure == nil {
 			var training []siblingSplit
-			if training, failure = splitDir.listClassesBeside(ctx, d); training != nil {
+			if training, failure = splitDir.listClassesBeside(ctx, d.Format, slices.Min(ownClasses)); training != nil {
 				siblings, found.wasTrainingOverlooked = append(training, siblings...), true
 			}
 		}
@@ -162,17 +195,38 @@ func (s *search) findClasses(ctx context.Context, d *Found, splits splitFiles, d
 		clear(found.train)
 		clear(found.nonTrain)
 	}
-	for split, files := range samples { // with siblings, this split is called "train" only by default
-		add(len(siblings) == 0 && keywords[strings.ToLower(split)] == "train", files, classes)
+	isTraining := func(split string) bool { // with siblings, this split is called "train" only by default
+		return len(siblings) == 0 && (keywords[strings.ToLower(split)] == "train" || split == EveryFile)
 	}
+	for split, files := range samples {
+		if isTraining(split) {
+			add(true, files, classes)
+		}
+	}
+	wrapped := map[string]bool{}
+	for split, files := range samples {
+		if !isTraining(split) {
+			if dropWrapperClass(files, classes, found.train) {
+				filelist.AddNames(wrapped, files)
+			}
+			add(false, files, classes)
+		}
+	}
+	unlabeled := findUnlabeled(samples, classes)
 	shared := true
 	var last string
 	var c class
-	var ok bool
+	var ok, isUnlabeled, isBesideClasses bool
 	for i := range d.Files {
 		if name := representativeOf(d.Files[i].Name); name != last {
 			c, ok = classes[name]
 			last, found.selected[c.name] = name, true
+			isBesideClasses, isUnlabeled = unlabeled[name]
+			found.hasUnlabeledDir = found.hasUnlabeledDir || isUnlabeled && !isBesideClasses
+			found.hasWrappedSplit = found.hasWrappedSplit || wrapped[name]
+		}
+		if isUnlabeled {
+			found.unlabeled = append(found.unlabeled, d.Files[i])
 		}
 		if ok && d.Files[i].Root != c.root {
 			if shared {
@@ -182,6 +236,24 @@ func (s *search) findClasses(ctx context.Context, d *Found, splits splitFiles, d
 		}
 	}
 	return found
+}
+
+// dropWrapperClass removes the class of a held-out split's samples if they all lie in one directory that the training split
+// lacks, and that has a generic name such as images, or the name of its parent. It reports whether it has done so.
+func dropWrapperClass(samples []source.File, classes map[string]class, training map[string]bool) bool {
+	if len(samples) == 0 || len(training) == 0 {
+		return false
+	}
+	only := classes[samples[0].Name]
+	isGeneric := splitname.Topic(only.name) == "" && len(splitname.Words(only.name)) > 0 || format.IsImageDir(only.name)
+	isOther := func(f source.File) bool { return classes[f.Name] != only }
+	if !isGeneric && only.name != path.Base(only.root) || hasInAnyForm(training, only.name) || slices.ContainsFunc(samples, isOther) {
+		return false
+	}
+	for _, f := range samples {
+		classes[f.Name] = class{root: slashpath.Dir(f.Name)}
+	}
+	return true
 }
 
 // sharesClass reports whether one of the samples in classes has a class in names.
@@ -283,12 +355,9 @@ func (s *search) warnAboutClassOrder(ctx context.Context, found classSets, class
 
 // pickRepresentatives returns one sample file per directory, which is enough to find the classes because all files in
 // a directory share a class. representativeOf maps any file name to the name of its representative. If two splits
-// share a directory, or the path is not a directory, each file represents itself.
+// share a directory, each file represents itself.
 func (s *search) pickRepresentatives(samples splitFiles) (representatives splitFiles, representativeOf func(name string) string) {
 	identity := func(name string) string { return name }
-	if !s.isDir {
-		return samples, identity
-	}
 	representatives = splitFiles{}
 	names := map[string]string{}
 	splits := map[string]string{}
@@ -321,20 +390,14 @@ type class struct{ name, root string }
 // classes to known.
 func (s *search) classesByFile(samples splitFiles, dir string, known map[string]bool) map[string]class {
 	classes := map[string]class{}
-	if !s.isDir && s.isOneSplit() {
-		all := samples.concat(samples.names())
-		for i, name := range folder.ClassesFromPaths(all) {
-			classes[all[i].Name] = class{name, all[i].Root}
-		}
-		return classes
-	}
+	base := s.classBase()
 	for _, split := range samples.names() {
 		var relPaths []string
 		for _, f := range samples[split] {
-			relPaths = append(relPaths, strings.TrimPrefix(s.relPath(f), dir))
+			relPaths = append(relPaths, strings.TrimPrefix(base+s.relPath(f), dir))
 		}
 		var trimmed []string
-		if s.Split == EveryFile {
+		if split == EveryFile {
 			trimmed = trimCommonDirs(relPaths, known)
 		} else {
 			trimmed = trimToClassDirs(relPaths, split, len(samples) > 1, known)
@@ -349,6 +412,22 @@ func (s *search) classesByFile(samples splitFiles, dir string, known map[string]
 		}
 	}
 	return classes
+}
+
+// classBase returns the directories between a pattern's fixed prefix and s.base, which all of its matches have in common.
+// They may include the only class, so it omits those that are splits.
+func (s *search) classBase() (base string) {
+	prefix := strings.TrimPrefix(strings.TrimSuffix(cleanPath(strings.TrimSuffix(s.path, s.pattern)), "/")+"/", "./")
+	shared, isBelow := strings.CutPrefix(s.base, prefix)
+	if s.pattern == "" || s.pattern[0] == '{' || !isBelow {
+		return ""
+	}
+	for dir := range strings.SplitAfterSeq(shared, "/") {
+		if base += dir; splitOfDir(strings.TrimSuffix(dir, "/")) != "" {
+			base = ""
+		}
+	}
+	return base
 }
 
 // trimToClassDirs shortens the sample paths of a split so that each starts at its class directory. It removes the

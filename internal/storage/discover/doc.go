@@ -54,6 +54,7 @@
 //     classes is a doubt (class_splits.go), and so are unread lists such as val.txt (split_lists.go).
 //   - The outermost directory is the class, as in torchvision, and a dataset with one class still has labels.
 //     A class that is absent from the training split does not renumber the other classes (classes.go).
+//     A sample without a class among classes is skipped, or is a doubt (unlabeled.go).
 //   - Only some reader settings in a card, such as sep, are applied (card_settings.go). .huggingface.yaml is not read.
 //   - Directories whose names begin with an underscore are skipped, with a warning. Beside classes, they are a doubt.
 //

@@ -186,6 +186,18 @@ func (g splitGuess) mayAllBeTraining() bool {
 	return !g.isUnambiguous && slices.Equal(g.names, []string{"train"}) && slices.ContainsFunc(g.unassigned, isPeer)
 }
 
+// omitsMostData reports whether the training split of g has no held-out counterpart, and omits most of the files, although
+// their names suggest nothing but data.
+func (g splitGuess) omitsMostData(relPaths []string) bool {
+	if g.counts["train"] == 0 || 2*len(g.unassigned) <= len(relPaths) || g.rule.hasPair(relPaths) {
+		return false
+	}
+	isNoPeer := func(rel string) bool {
+		return isCompanion(rel) || hasHeldOutWord(rel) || hasNonClassWord(path.Dir(rel))
+	}
+	return 2*len(slices.DeleteFunc(slices.Clone(g.unassigned), isNoPeer)) > len(relPaths)
+}
+
 // hasHeldOutWord reports whether rel contains a word such as testset, holdout or held_out.
 func hasHeldOutWord(rel string) bool {
 	words := splitname.Words(rel)
@@ -257,16 +269,29 @@ func (s *search) doubtSelection(g splitGuess, data dataListing) error {
 	if omitted == nil {
 		return nil
 	}
-	way := "move them into a directory of their own, and open that"
-	if p, ok := s.suggestPattern(selected); ok {
-		way = fmt.Sprintf("open '%s'", p)
+	advice := s.advisePattern("the split's files", selected, "move them into a directory of their own, and open that")
+	if isRequested("train") && format.IsSmallMinority(len(selected), len(data.relPaths)) {
+		if quoted, ok := s.suggestPattern(s.filesNotHeldOut(data, g.rule)); ok {
+			advice = fmt.Sprintf(`to read all files but those named like held-out data, open %s with Options.Split "*"; %s`, quoted, advice)
+		} else {
+			advice = `to read all files but those named like held-out data, move those away, and set Options.Split to "*"`
+		}
 	}
 	return s.doubtDivision(data, format.Doubt{
 		Cause: fmt.Sprintf("%s: the split %q is selected by a word in names such as %s, which may not denote a split, "+
 			"so it would have only %d of the %d files, and omit the others",
 			s.path, cmp.Or(s.Split, requested[0]), selectedName, len(selected), len(data.relPaths)),
 		Files:  omitted,
-		Advice: "to read the split's files alone, " + way,
+		Advice: advice,
+	})
+}
+
+// filesNotHeldOut returns the data files that r assigns to the training split or to none, unless their names say "holdout".
+func (s *search) filesNotHeldOut(data dataListing, r splitRule) []source.File {
+	return source.Filter(data.read, func(f *source.File) bool {
+		rel := strings.TrimPrefix(s.relPath(*f), data.dir)
+		splits, _ := r(rel)
+		return slices.Equal(splits, []string{"train"}) || len(splits) == 0 && !saysHoldout(rel)
 	})
 }
 
@@ -318,8 +343,8 @@ func (s *search) doubtNamedFiles(g splitGuess, data dataListing) {
 		return
 	}
 	training, named := s.filesOfSplit(data, g.rule, "train"), filelist.Subtract(data.read, s.filesOfSplit(data, g.rule, ""))
-	if len(training) == 0 {
-		training = s.filesOfSplit(data, g.rule, "")
+	if format.IsSmallMinority(len(training), len(data.read)) {
+		training = s.filesNotHeldOut(data, g.rule)
 	}
 	s.doubt(format.Doubt{
 		Cause:        fmt.Sprintf("%s: files such as %s would be read together with names that suggest the splits %q", s.path, g.unassigned[0], g.names),

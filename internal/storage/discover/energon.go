@@ -110,7 +110,7 @@ func (s *search) doubtHeldOutArchives(selected []source.File, splitOf map[string
 	}
 	advice := "to read the training files alone, list them in braces, as split.yaml does"
 	if p, ok := s.suggestPattern(training); ok {
-		advice = fmt.Sprintf("to read the training files alone, open '%s'", p)
+		advice = fmt.Sprintf("to read the training files alone, open %s", p)
 	}
 	s.doubt(format.Doubt{
 		Cause:        fmt.Sprintf("%s: the training shards would be read together with shards that Megatron Energon lists in %s as other splits", s.path, list),

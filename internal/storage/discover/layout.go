@@ -125,7 +125,8 @@ func (s *search) inferSplits(ctx context.Context, files []source.File, dir strin
 	case err != nil:
 		return nil, err
 	case len(guess.names) > 0 && !isOrdinary:
-		if data.filePerSample && mayOmitClasses(guess, data.relPaths) {
+		readsTraining := slices.Equal(s.requestedSplits(guess), []string{"train"}) && (s.isDir || s.selectsSplits())
+		if data.filePerSample && mayOmitClasses(guess, data.relPaths) || readsTraining && guess.omitsMostData(data.relPaths) {
 			if err := s.doubtSelection(guess, data); err != nil {
 				return nil, err
 			}
@@ -235,10 +236,12 @@ func (s *search) improveGuess(g splitGuess, data dataListing) (better splitGuess
 	return g, ""
 }
 
-// checkUnassigned raises a doubt if no split is selected, and the only split of g is a validation or test split beside
-// files that belong to no split.
+// checkUnassigned raises a doubt if no split or the training split is selected, and g has only validation or test splits
+// beside files that belong to no split.
 func (s *search) checkUnassigned(g splitGuess, data dataListing) error {
-	if s.Split != "" || len(g.names) != 1 || g.unassigned == nil {
+	isData := func(rel string) bool { return !isCompanion(rel) }
+	mayBeTraining := g.counts["train"] == 0 && s.isDir && slices.ContainsFunc(g.unassigned, isData) && keywords[cmp.Or(s.Split, "train")] == "train"
+	if !mayBeTraining && (s.Split != "" || len(g.names) != 1 || g.unassigned == nil) {
 		return nil
 	}
 	isHeldOut := cmp.Or(keywords[g.names[0]], "train") != "train"

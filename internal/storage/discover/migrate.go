@@ -14,8 +14,8 @@ import (
 	"github.com/shardfeed/shardfeed/internal/storage/source"
 )
 
-// This file recognizes the directories that v0.12.0 read differently, so that a position which
-// it has saved is not applied to other rows. See format.NoteCorrection.
+// This file recognizes the directories that earlier releases read differently, so that a position which
+// they have saved is not applied to other rows. See format.NoteCorrection.
 
 // noteSkippedClutter records a correction if v0.12.0 read some of the clutter that the listing has skipped, along with
 // the selected files of config c.
@@ -68,6 +68,29 @@ func (c classSets) noteClutterClasses(ctx context.Context, classes []string) {
 	if example != "" && !c.haveSameLabels(classes, before.order(before.spellings())) {
 		format.NoteCorrection(ctx, fmt.Sprintf("clutter such as %s is no longer a class of the training split", example))
 	}
+}
+
+// noteClassCorrections records a correction, and returns true, if v0.13.0 found other classes for the files of d. For a
+// pattern, it searched below each match. If that gives the same classes, found keeps the listed files, and so its cache key.
+func (s *search) noteClassCorrections(ctx context.Context, d *Found, found *classSets, classes []string, splits int) bool {
+	if found.hasWrappedSplit {
+		format.NoteCorrectionAfterV13(ctx, "the only directory of a split, such as val/images, is no class if training lacks it")
+		return true
+	}
+	if s.isDir || !s.isOneSplit() {
+		return false
+	}
+	before := folder.ClassesFromPaths(d.Format.RowFiles(d.Files))
+	after := make([]string, len(before))
+	if len(classes) > 0 {
+		after = folder.ClassesFromPaths(d.Format.RowFiles(found.files))
+	}
+	if slices.Equal(before, after) && (splits == 1 || found.wasTrainingOverlooked || slices.IsSorted(classes)) {
+		found.files = d.Files
+		return false
+	}
+	format.NoteCorrectionAfterV13(ctx, "a pattern now has the same classes as its directory")
+	return true
 }
 
 // noteOtherSelection records a correction if Options.Split selects different rows or labels from after than from before.

@@ -18,30 +18,30 @@ import (
 // maxSuggestion is the number of bytes by which a suggested path may be longer than the dataset's path.
 const maxSuggestion = 200
 
-// suggestPattern returns the result of patternFor, and whether it is short enough for a message.
-func (s *search) suggestPattern(files []source.File) (pattern string, ok bool) {
-	pattern = s.patternFor(files)
-	return pattern, len(pattern) < len(s.path)+maxSuggestion
+// suggestPattern returns a pattern for files as a message quotes it. ok is false if it is too long for a message, or if it
+// does not select the same data files from the listing.
+func (s *search) suggestPattern(files []source.File) (quoted string, ok bool) {
+	pattern := s.patternFor(files)
+	if len(pattern) >= len(s.path)+maxSuggestion {
+		return "", false
+	}
+	hasData := func(f *source.File) bool { return isData(*f) }
+	selected, quoted := format.TryPattern(pattern, source.Filter(s.files, hasData))
+	wanted := source.Filter(files, hasData)
+	return quoted, len(selected) == len(wanted) && len(filelist.ExcludeNames(selected, filelist.AddNames(nil, wanted))) == 0
+}
+
+// advisePattern says how to read only files, which subject describes. fallback applies if no pattern selects them.
+func (s *search) advisePattern(subject string, files []source.File, fallback string) string {
+	if quoted, ok := s.suggestPattern(files); ok {
+		return fmt.Sprintf("to read %s alone, open %s", subject, quoted)
+	}
+	return fmt.Sprintf("to read %s alone, %s", subject, fallback)
 }
 
 // adviseTrainingFiles returns the advice of a doubt about held-out data, which says how to read the training files alone.
 func (s *search) adviseTrainingFiles(training []source.File) string {
-	p, ok := s.suggestPattern(training)
-	if !ok {
-		return "to read the training files alone, move them into a directory named train, and open that"
-	}
-	advice := fmt.Sprintf("to read the training files alone, open '%s'", p)
-	if s.hasNestedClasses(training) { // without a split, the subdirectories of each directory in braces would be the classes
-		advice += ` and set Options.Split to "train"`
-	}
-	return advice
-}
-
-// hasNestedClasses reports whether files includes samples in subdirectories of several class directories.
-func (s *search) hasNestedClasses(files []source.File) bool {
-	level := newClassLevel(dirsOf(namesOf(format.FilterByName(files, format.MemoizeByExt(format.IsMediaFile)))))
-	isNested := func(name string) bool { return level.subdirs[name] != nil }
-	return level.parent == s.base && slices.ContainsFunc(level.names, isNested)
+	return s.advisePattern("the training files", training, "move them into a directory named train, and open that")
 }
 
 // patternFor returns a path or glob pattern that selects files, for use in error messages. It is built from the

@@ -82,12 +82,24 @@ func dataInDirectories(ctx context.Context, files []source.File) ([]source.File,
 		return file.Size != 0 && !format.IsAuxiliary(file.Name) && !source.IsAuxiliary(path.Base(file.Name))
 	})
 	if examples := firstOfEachExt(data, 2); len(examples) > 1 {
+		_, pattern := format.TryPattern(format.GlobPattern(mostCommonExt(data)), data)
 		return nil, fault.Optionf("cannot tell which files Options.Format applies to, because %s and %s have different "+
-			"extensions; select the files with a pattern such as '%s'",
-			examples[0].Name, examples[1].Name, format.GlobPattern(filterBySameExt(examples[0], data)))
+			"extensions; select the files with a pattern such as %s", examples[0].Name, examples[1].Name, pattern)
 	}
 	return data, nil
 }
+
+// mostCommonExt returns the files with the extension that most of them have.
+func mostCommonExt(files []source.File) (most []source.File) {
+	for _, example := range firstOfEachExt(files, maxSampledFiles) {
+		if same := filterBySameExt(example, files); len(same) > len(most) {
+			most = same
+		}
+	}
+	return most
+}
+
+const maxSampledFiles = 16
 
 // firstOfEachExt returns the first non-empty file with each extension, up to limit files.
 func firstOfEachExt(files []source.File, limit int) (examples []source.File) {
@@ -109,7 +121,6 @@ func rejectBinary(ctx context.Context, f *format.Format, files []source.File, op
 	if f.Takes&format.TakesCSV != 0 && opts.CSV["encoding"] != "" { // UTF-16 has NUL bytes
 		return nil
 	}
-	const maxSampledFiles = 16
 	for _, file := range firstOfEachExt(files, maxSampledFiles) {
 		head, err := format.Head(ctx, file)
 		if err != nil {

@@ -13,25 +13,28 @@ import (
 	"github.com/shardfeed/shardfeed/internal/storage/source"
 )
 
-// mixedFormatsError returns the error for a dataset that has files in both formats a and b. The message suggests a
-// glob pattern for the files that are more likely to be the data. all lists the dataset's files.
+// mixedFormatsError returns the error for a dataset that has files in both formats a and b. The message suggests a glob
+// pattern for each, beginning with the files that are more likely to be the data. all lists the dataset's files.
 func mixedFormatsError(ctx context.Context, all []source.File, a *format.Format, filesA []source.File, b *format.Format, filesB []source.File) error {
-	likely := filesB
-	if !a.Folder && hasMoreData(filesA, filesB) {
-		likely = filesA
-	}
 	if advice := AdviseListedSamples(filesA, filesB); a.Folder && advice != "" {
 		return fmt.Errorf("cannot read files of different formats together: %s (%s) and %s (%s), which seems to list a split; %s",
 			filesA[0].Name, a.Name, filesB[0].Name, b.Name, advice)
 	}
-	advice := fmt.Sprintf("select the files with a pattern such as '%s'", format.GlobPattern(likely))
-	if a.ImageFolder && areCachesOf(filesB, filesA) {
-		advice = cacheAdvice(a.Select(ctx, all, filesA), filesB)
-	} else if b.ImageFolder && areCachesOf(filesA, filesB) {
-		advice = cacheAdvice(b.Select(ctx, all, filesB), filesA)
+	likely, other := suggestPattern(ctx, all, a, filesA), suggestPattern(ctx, all, b, filesB)
+	prefersB := hasMoreData(filesB, filesA)
+	if total := len(filesA) + len(filesB); format.IsSmallMinority(min(len(filesA), len(filesB)), total) {
+		prefersB = len(filesB) > len(filesA)
 	}
-	err := fmt.Errorf("cannot read files of different formats together: %s (%s) and %s (%s); %s",
-		filesA[0].Name, a.Name, filesB[0].Name, b.Name, advice)
+	if a.ImageFolder && areCachesOf(filesB, filesA) {
+		prefersB, other = false, other+cacheRemark
+	} else if b.ImageFolder && areCachesOf(filesA, filesB) {
+		prefersB, likely = true, likely+cacheRemark
+	}
+	if prefersB {
+		likely, other = other, likely
+	}
+	err := fmt.Errorf("cannot read files of different formats together: %s (%s) and %s (%s); select the files with a pattern such as %s, or else %s",
+		filesA[0].Name, a.Name, filesB[0].Name, b.Name, likely, other)
 	table := "metadata" + path.Ext(filesB[0].Name)
 	if a.ImageFolder && isSidecar(a, table) {
 		err = fmt.Errorf("%w; to use the table as metadata for the images, rename it to %s and list the image names in a "+
@@ -58,6 +61,8 @@ func AdviseListedSamples(samples, lists []source.File) string {
 		"in the column file_name, with their labels in another column", parent)
 }
 
+const cacheRemark = ", which may be another program's cache"
+
 // areCachesOf reports whether most of files are named after one of the images, such as a.npy or a_512x512.npz beside
 // a.jpg. Other trainers cache decoded images and latents that way.
 func areCachesOf(files, images []source.File) bool {
@@ -77,18 +82,22 @@ func areCachesOf(files, images []source.File) bool {
 	return 2*len(caches) > len(files)
 }
 
-// cacheAdvice suggests a pattern for the images and their captions, and then one for the files beside them.
-func cacheAdvice(images, caches []source.File) string {
-	exts := map[string]bool{}
-	for _, f := range images {
-		exts[strings.TrimPrefix(path.Ext(f.Name), ".")] = true
+// suggestPattern returns a pattern for files, which are those among all in format f, as a message quotes it. For images, it
+// includes their captions.
+func suggestPattern(ctx context.Context, all []source.File, f *format.Format, files []source.File) string {
+	if f.ImageFolder {
+		files = f.Select(ctx, all, files)
 	}
-	pattern := format.GlobPattern(images)
-	if len(exts) > 1 {
+	exts := map[string]bool{}
+	for _, file := range files {
+		exts[strings.TrimPrefix(path.Ext(file.Name), ".")] = true
+	}
+	pattern := format.GlobPattern(files)
+	if len(exts) > 1 && f.Folder {
 		pattern = format.TrimExt(pattern) + ".{" + strings.Join(slices.Sorted(maps.Keys(exts)), ",") + "}"
 	}
-	return fmt.Sprintf("select the images with the pattern '%s', or the files beside them, which may be another program's cache, with '%s'",
-		pattern, format.GlobPattern(caches))
+	_, quoted := format.TryPattern(pattern, all)
+	return quoted
 }
 
 // hasMoreData reports whether the total size of the files in a exceeds that of b, ignoring metadata directories.

@@ -1,0 +1,55 @@
+package discover
+
+// This file handles the samples without a class in a split that has classes, which would become rows without a label.
+
+import (
+	"context"
+	"fmt"
+	"slices"
+
+	"github.com/shardfeed/shardfeed/internal/storage/discover/filelist"
+	"github.com/shardfeed/shardfeed/internal/storage/format"
+	"github.com/shardfeed/shardfeed/internal/storage/source"
+)
+
+// findUnlabeled returns the names of the samples that have no class, although others of their split have one. A value is
+// true if the sample lies directly beside class directories.
+func findUnlabeled(samples splitFiles, classes map[string]class) map[string]bool {
+	unlabeled := map[string]bool{}
+	for _, files := range samples {
+		classRoots := map[string]bool{}
+		for _, f := range files {
+			if c := classes[f.Name]; c.name != "" {
+				classRoots[c.root] = true
+			}
+		}
+		for _, f := range files {
+			if c := classes[f.Name]; c.name == "" && len(classRoots) > 0 {
+				unlabeled[f.Name] = classRoots[c.root]
+			}
+		}
+	}
+	return unlabeled
+}
+
+// checkUnlabeled skips a few stray samples beside the classes of d, as torchvision's ImageFolder does. For any other
+// samples without a class, it records a doubt.
+func (s *search) checkUnlabeled(ctx context.Context, d *Found, found classSets) {
+	if len(found.unlabeled) == 0 || s.Split == EveryFile || s.isExplicitFileList() {
+		return
+	}
+	labeled := filelist.ExcludeNames(d.Files, filelist.AddNames(nil, found.unlabeled))
+	samples := d.Format.RowFiles(found.unlabeled)
+	const minStrays, samplesPerStray = 3, 100
+	areFew := len(samples) <= max(minStrays, len(labeled)/samplesPerStray) && len(samples) < len(labeled)
+	if areFew && !found.hasUnlabeledDir {
+		d.Files, s.unread = labeled, slices.Concat(s.unread, source.Sorted(found.unlabeled))
+		format.NoteCorrectionAfterV13(ctx, "a stray file beside the classes is no longer a row")
+	} else if s.Columns == nil || slices.Contains(s.Columns, "label") {
+		s.doubt(format.Doubt{
+			Cause:  fmt.Sprintf("%s: %d samples are in no class directory, although the others are, so they would have no label", s.path, len(samples)),
+			Files:  namesOf(samples),
+			Advice: s.advisePattern("the samples with a class", labeled, "move the others away"),
+		})
+	}
+}

@@ -1,0 +1,208 @@
+package storage_test
+
+import (
+	"fmt"
+	"maps"
+	"math/rand/v2"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/shardfeed/shardfeed/internal/storage"
+)
+
+// This file tests the layouts in which public datasets are downloaded, and the advice that their errors give.
+
+func TestPatternHasTheClassesOfItsDirectory(t *testing.T) {
+	boxed := photos("train/ant/images", "train/bee/images", "val/bee/images")
+	nested := photos("cat", "dog", "dog/puppies")
+	shifts := photos("cat/day", "cat/night", "dog/day", "fox/day")
+	for _, c := range []struct {
+		files       tree
+		path, split string
+		want        classResult
+	}{
+		{boxed, "train/*/*/*.jpg", "", classResult{4, "ant=0 bee=1", true}},
+		{boxed, "train/**/*.jpg", "*", classResult{4, "ant=0 bee=1", true}},
+		{boxed, "val/*/*/*.jpg", "", classResult{2, "bee=1", true}},
+		{boxed, "**/*.jpg", "all", classResult{6, "ant=0 bee=1", true}},
+		{nested, "**/*.jpg", "", classResult{6, "cat=0 dog=1", true}},
+		{nested, "*", "", classResult{6, "cat=0 dog=1", true}},
+		{nested, "*/*.jpg", "", classResult{4, "cat=0 dog=1", false}},
+		{nested, "dog/*.jpg", "", classResult{2, "", false}},
+		{shifts, "{cat,dog}", "", classResult{6, "cat=0 dog=1", true}},
+		{shifts, "{cat,dog}", "*", classResult{6, "cat=0 dog=1", true}},
+		{photos("release/photos/oak", "release/photos/yew"), "**/*.jpg", "", classResult{4, "oak=0 yew=1", false}},
+		{photos("a/train/cat", "b/train/dog"), "*/train", "*", classResult{4, "cat=0 dog=1", false}},
+		{photos("val"), "**/*.jpg", "", classResult{2, "", false}},
+	} {
+		checkClasses(t, inDirectory(t, c.files)+"/"+c.path, storage.Options{Split: c.split}, c.want)
+	}
+}
+
+// The manual recommends symbolic links for classes that lie below other directories.
+func TestLinksSelectInnerClasses(t *testing.T) {
+	dir, links := inDirectory(t, photos("a/abbey", "a/alley", "b/bar")), t.TempDir()
+	classes, _ := filepath.Glob(dir + "/*/*")
+	for _, class := range classes {
+		if err := os.Symlink(class, filepath.Join(links, filepath.Base(class))); err != nil {
+			t.Skip(err)
+		}
+	}
+	checkClasses(t, links, storage.Options{}, classResult{6, "abbey=0 alley=1 bar=2", false})
+}
+
+func TestWrapperOfAHeldOutSplitIsNoClass(t *testing.T) {
+	for wrapper, split := range map[string]string{"val/images": "val", "test/test": "test", "seg_test/seg_test": "seg_test"} {
+		training := strings.NewReplacer("val", "train", "test", "train").Replace(split)
+		dir := inDirectory(t, photos(training+"/ant", training+"/bee", wrapper))
+		checkClasses(t, dir, storage.Options{Split: strings.TrimPrefix(split, "seg_")}, classResult{2, "", true})
+		checkClasses(t, dir+"/"+split, storage.Options{}, classResult{2, "", split == "val"})
+		checkClasses(t, dir, storage.Options{Split: "train"}, classResult{4, "ant=0 bee=1", false})
+	}
+	checkClasses(t, inDirectory(t, photos("train/good", "test/cracked")), storage.Options{Split: "test"}, classResult{2, "cracked=1", false})
+	checkClasses(t, inDirectory(t, photos("train/images", "val/images")), storage.Options{Split: "val"}, classResult{2, "images=0", false})
+}
+
+func TestStrayImageBesideClassesIsSkipped(t *testing.T) {
+	dir := inDirectory(t, photos("cat", "dog").with("preview.jpg", fakeJPEG("preview")))
+	checkClasses(t, dir, storage.Options{}, classResult{4, "cat=0 dog=1", true})
+	checkClasses(t, dir+"/**/*.jpg", storage.Options{}, classResult{4, "cat=0 dog=1", true})
+	var warnings []string
+	mustOpen(t, dir, storage.Options{Cache: t.TempDir(), Warn: func(message string) { warnings = append(warnings, message) }})
+	if len(warnings) != 1 || !strings.Contains(warnings[0], "preview.jpg") {
+		t.Errorf("got the warnings %q, want one about preview.jpg", warnings)
+	}
+	if table := mustOpen(t, dir, storage.Options{Cache: t.TempDir(), Split: "*", Nulls: true}); table.Len() != 5 {
+		t.Errorf(`the split "*" has %d rows, want 5`, table.Len())
+	}
+}
+
+func TestSamplesWithoutAClassAreRefused(t *testing.T) {
+	const fruits = "Training/apple/0.png Training/pear/0.png Test/pear/0.png test-several_fruits/0.png"
+	checkHeldOutCases(t, []heldOutCase{
+		{files: fruits, split: "test", err: "in no class directory", rows: "2:pear1"},
+		{files: fruits, split: "train", rows: "0:apple0 1:pear1"},
+		{files: "cat/0.png dog/0.png 0.png 1.png 2.png 3.png", err: "4 samples are in no class directory", rows: "0:cat0 1:dog1"},
+	})
+	loose := photos("thumbnails").with("a.jpg", fakeJPEG("a"), "b.jpg", fakeJPEG("b"), "c.jpg", fakeJPEG("c"))
+	checkClasses(t, inDirectory(t, loose), storage.Options{Columns: []string{"image"}}, classResult{rows: 5})
+}
+
+func TestMasksBesideTheirImagesAreRefused(t *testing.T) {
+	for _, layout := range [][2]string{
+		{"benign/benign (%d).jpg", "benign/benign (%d)_mask.jpg"},
+		{"%d_sat.jpg", "%d_mask.jpg"},
+		{"scans/image_%d.jpg", "scans/mask_%d.jpg"},
+		{"train2017/%d.jpg", "annotations/panoptic_train2017/%d.jpg"},
+	} {
+		files, metadata := tree{}, "file_name,mask_file_name\n"
+		for i := range 3 {
+			image, mask := fmt.Sprintf(layout[0], i), fmt.Sprintf(layout[1], i)
+			files[image], files[mask], metadata = fakeJPEG(image), fakeJPEG(mask), metadata+image+","+mask+"\n"
+		}
+		classError(t, inDirectory(t, files), storage.Options{Split: "train"}, "add a metadata.csv with the columns file_name and mask_file_name")
+		checkClasses(t, inDirectory(t, files.with("metadata.csv", metadata)), storage.Options{}, classResult{rows: 3})
+	}
+	for _, names := range []string{
+		"with_mask/with_mask_1 without_mask/without_mask_1", "mask/mask_1 face/1", "people/ann_mask people/ann_nomask",
+		"a/1 a/2 a/3 a/4 a/5 a/5_mask",
+	} {
+		files := tree{}
+		for name := range strings.FieldsSeq(names) {
+			files[name+".jpg"] = fakeJPEG(name)
+		}
+		if got, err := openClasses(t, inDirectory(t, files), storage.Options{}); got.rows != len(files) {
+			t.Errorf("%s: got %d rows and %v", names, got.rows, err)
+		}
+	}
+}
+
+func TestStrayKeywordsDoNotDiscardMostFiles(t *testing.T) {
+	const articles = "ant.csv bee.csv cat.csv dog.csv eel.csv fox.csv "
+	checkHeldOutCases(t, []heldOutCase{
+		{files: articles + "strength_training.csv blood_test.csv", split: "train", err: `\(7 of the 8 files\)`, rows: "0 1 2 3 4 5 6"},
+		{files: articles + "strength_training.csv zinc_test.csv", err: "suggest the splits", rows: "0 1 2 3 4 5 6"},
+		{files: articles + "train.csv", split: "train", err: "only 1 of the 7 files", rows: "0 1 2 3 4 5 6"},
+		{files: articles + "train.csv", err: "only 1 of the 7 files", rows: "0 1 2 3 4 5 6"},
+		{files: articles + "loans_train.csv loans_test.csv", split: "train", rows: "6"},
+		{files: "reviews.csv val.csv test.csv", err: "belong to no split", rows: "0"},
+		{files: "reviews.csv val.csv test.csv", split: "train", err: "belong to no split", rows: "0"},
+		{files: "train/a/0.png unlabeled/0.png unlabeled/1.png", split: "train", rows: "0:a0"},
+	})
+}
+
+func TestAdviceForMixedFormatsSelectsTheData(t *testing.T) {
+	files := photos("cat", "dog").with("dog/2.png", fakeJPEG("png"), "cat/boxes.csv", "name,x\n0.jpg,1\n")
+	message := classError(t, inDirectory(t, files), storage.Options{}, "(5 of the 6 files), or else")
+	checkClasses(t, quoted(t, `such as '(.*?)'`, message), storage.Options{}, classResult{5, "cat=0 dog=1", false})
+}
+
+// randomClasses returns photos in a few classes, some of which have subdirectories.
+func randomClasses(r *rand.Rand) (files tree, classes []string) {
+	files = tree{}
+	for _, i := range r.Perm(6)[:2+r.IntN(3)] {
+		class := []string{"ant", "bee", "cat", "dog", "eel", "fox"}[i]
+		classes = append(classes, class)
+		for range 1 + r.IntN(2) {
+			maps.Copy(files, photos(class+[]string{"", "/images", "/day", "/day/left"}[r.IntN(4)]))
+		}
+	}
+	slices.Sort(classes)
+	return files, classes
+}
+
+func TestRandomTreesHaveTheSameLabelsHoweverTheyAreOpened(t *testing.T) {
+	for seed := range uint64(40) {
+		r := rand.New(rand.NewPCG(seed, 0))
+		files, classes := randomClasses(r)
+		wrapper := []string{"", "release/", "train/", "val/photos/"}[r.IntN(4)]
+		dir := inDirectory(t, files.renamed(func(name string) string { return wrapper + name }))
+		var labels []string
+		for label, class := range classes {
+			labels = append(labels, fmt.Sprint(class, "=", label))
+		}
+		for _, path := range []string{"", "**/*.jpg", wrapper + "{" + strings.Join(classes, ",") + "}"} {
+			got, err := openClasses(t, dir+"/"+path, storage.Options{})
+			if got.rows != len(files) || got.labels != strings.Join(labels, " ") {
+				t.Errorf("seed %d, path %q: got %+v and %v for %q", seed, path, got, err, slices.Sorted(maps.Keys(files)))
+			}
+		}
+	}
+}
+
+// If a tree is refused, the first advice must lead to exactly its training photos.
+func TestFirstAdviceForRandomTreesGivesTheTrainingRows(t *testing.T) {
+	refused := 0
+	for seed := range uint64(60) {
+		r := rand.New(rand.NewPCG(seed, 1))
+		training, classes := randomClasses(r)
+		if r.IntN(2) == 0 {
+			training[classes[0]+"/train.jpg"] = fakeJPEG("train")
+		}
+		heldOut := [][]string{{"test"}, {"val/" + classes[1]}, {"holdout"}, {"test", "val"}}[r.IntN(4)]
+		files := photos(heldOut...)
+		maps.Copy(files, training)
+		path, opts := inDirectory(t, files), storage.Options{Split: []string{"", "train"}[r.IntN(2)]}
+		got, err := openClasses(t, path, opts)
+		if err != nil {
+			refused++
+			advice := suggestedPath.FindStringSubmatch(err.Error())
+			if advice == nil {
+				t.Fatalf("seed %d: the error suggests no path: %v", seed, err)
+			}
+			if advice[2] != "" {
+				opts.Split = "*"
+			}
+			got, err = openClasses(t, advice[1], opts)
+		}
+		if got.rows != len(training) || strings.Count(got.labels, "=") != len(classes) {
+			t.Errorf("seed %d: got %+v and %v for %q with the split %q", seed, got, err, slices.Sorted(maps.Keys(files)), opts.Split)
+		}
+	}
+	if refused < 10 {
+		t.Errorf("only %d trees were refused", refused)
+	}
+}

@@ -1,0 +1,30 @@
+package format
+
+// This file checks the patterns that error messages suggest.
+
+import (
+	"fmt"
+	"path"
+	"slices"
+
+	"github.com/shardfeed/shardfeed/internal/storage/source"
+)
+
+// TryPattern applies pattern to listing, as opening it would. It returns the selected files, and the pattern as a message
+// quotes it, with their number.
+func TryPattern(pattern string, listing []source.File) (selected []source.File, quoted string) {
+	clean := func(name string) string { return path.Clean("/" + name)[1:] }
+	alternatives, _ := source.Expand(pattern) // an invalid pattern selects nothing
+	var matchers []func(string) bool
+	for _, alternative := range alternatives {
+		matchers = append(matchers, source.Glob(clean(alternative)), source.Glob(path.Join(clean(alternative), "**", "*")))
+	}
+	selected = FilterByName(listing, func(name string) bool {
+		name = clean(name)
+		return slices.ContainsFunc(matchers, func(matches func(string) bool) bool { return matches(name) })
+	})
+	return selected, fmt.Sprintf("'%s' (%d of the %d files)", pattern, len(selected), len(listing))
+}
+
+// IsSmallMinority reports whether a selection has so few of all files that it should not be suggested first.
+func IsSmallMinority(selected, all int) bool { return 5*selected <= all }
