@@ -114,6 +114,10 @@ type Options struct {
 	//
 	// The type hash:N, such as hash:1000000, converts text, bytes and integers to int64 codes below N, without a list
 	// of names. A code is the XXH3-64 hash of the value's text, modulo N. A list gets one code for each item.
+	//
+	// The type time[UNIT], such as time[us], sets the unit in which batches count a column's dates, times or
+	// durations. UNIT is W, D, h, m, s, ms, us or ns. Finer values are rounded down. By default, a column has the
+	// finest unit of its files.
 	Types map[string]string
 	// Categories makes columns categorical, and lists their category names in code order. Values that are not
 	// listed get the next codes, with a warning. Nulls stay null, unless Fill specifies a code or FillText a name.

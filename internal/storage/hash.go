@@ -28,13 +28,17 @@ func (o Options) checkHashTypes() error {
 	return nil
 }
 
-// splitTypes returns the hashed columns of o.Types, or nil, and the types of the other columns.
+// splitTypes returns the hashed columns of o.Types, or nil, and the types of the columns that are neither hashed nor
+// of type time[UNIT].
 func (o Options) splitTypes() (hashes format.Hashes, others map[string]string) {
-	others = o.Types
+	others = maps.Clone(o.Types)
+	for column := range o.timeUnits() {
+		delete(others, column)
+	}
 	for column, name := range o.Types {
 		if n, _ := hashcode.ParseType(name); n > 0 { // checkHashTypes reports an error
 			if hashes == nil {
-				hashes, others = format.Hashes{}, maps.Clone(o.Types)
+				hashes = format.Hashes{}
 			}
 			hashes[column] = n
 			delete(others, column)

@@ -1,6 +1,7 @@
 package storage
 
 import (
+	"cmp"
 	"context"
 	"errors"
 
@@ -19,11 +20,11 @@ func OpenPart(part format.Part, opts Options) (*Table, error) {
 		return nil, fault.Optionf("shards: %s: Options.Whole and category columns are not supported for in-memory data; "+
 			"write the rows to a file, and open that file instead", part.Name)
 	}
-	if err := opts.checkHashTypes(); err != nil {
+	if err := cmp.Or(opts.checkHashTypes(), opts.checkTimeTypes()); err != nil {
 		return nil, err
 	}
 	hashes, _ := opts.splitTypes()
-	part = hashes.Part(part)
+	part = opts.timeUnits().Part(hashes.Part(part))
 	rows, types, err := cache.DecodeInMemory(opts.Context, part, nil, opts.readOptions())
 	if needsFloat, ok := errors.AsType[*mapped.NeedsFloat](err); ok {
 		opts.Warn(floatConversionWarning(needsFloat.Columns))

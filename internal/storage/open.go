@@ -1,6 +1,7 @@
 package storage
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"slices"
@@ -116,7 +117,7 @@ func findFilesFor(path string, opts *Options, mode openMode) (*discover.Found, e
 	if opts.Timeout < 0 {
 		return nil, fault.Optionf("shards: invalid Options.Timeout %v: must not be negative", opts.Timeout)
 	}
-	err := opts.checkHashTypes()
+	err := cmp.Or(opts.checkHashTypes(), opts.checkTimeTypes())
 	if err != nil {
 		return nil, err
 	}
@@ -139,7 +140,7 @@ func findFilesFor(path string, opts *Options, mode openMode) (*discover.Found, e
 	found, err := discover.Find(opts.Context, path, discoverOpts)
 	if err == nil && found.Index != nil {
 		opts.warnAboutIndexOptions(opts.Context, redact.Path(path), found.Index)
-		found.Index, err = opts.shareHashesWithIndex(redact.Path(path), found.Index)
+		found.Index, err = opts.shareHashesWithIndex(redact.Path(path), opts.withTimeUnits(found.Index))
 	}
 	isLocalIndex := err == nil && found.Index != nil && !source.IsRemote(path)
 	if isLocalIndex && source.IsRemote(found.Index.Files.Base) {

@@ -208,6 +208,7 @@ func (o Options) cacheOptions() cache.Options {
 			Marker:    o.Marker,
 			Types:     types,
 			Hashes:    hashes,
+			Units:     o.timeUnits(),
 			Widenings: o.inherited.widenings,
 			CSV:       o.CSV,
 			Field:     o.Field,

@@ -5,6 +5,7 @@ import (
 
 	"github.com/shardfeed/shardfeed/internal/base/fault"
 	"github.com/shardfeed/shardfeed/internal/engine/keep"
+	"github.com/shardfeed/shardfeed/internal/rows/timeunit"
 	"github.com/shardfeed/shardfeed/internal/storage"
 )
 
@@ -62,7 +63,11 @@ func checkOptionsForOpenTable(name string, t *storage.Table, opts storage.Option
 			return fault.Optionf("pipeline: %s: cannot fill the %d nulls in column %q: Config.Fill does not apply to "+
 				"a table that is already open; "+advice, name, nullCounts[i], c.Name)
 		}
-		if actual, wanted := typeName(t, c), opts.Types[c.Name]; wanted != "" && wanted != actual {
+		actual, wanted := typeName(t, c), opts.Types[c.Name]
+		if unit, _ := timeunit.ParseType(wanted); unit > 0 && t.Traits().Units[c.Name] > 0 { // an invalid type differs from actual
+			actual, wanted = timeunit.TypeName(t.Traits().Units[c.Name]), timeunit.TypeName(unit)
+		}
+		if wanted != "" && wanted != actual {
 			return fault.Optionf("pipeline: %s: cannot convert column %q from %s to %s: Config.Types does not apply to "+
 				"a table that is already open; "+advice, name, c.Name, actual, wanted)
 		}

@@ -64,7 +64,7 @@ func (o Options) ReadOptions(f *format.Format) mapped.Options {
 
 // ConvertsColumns reports whether any column's values differ from those in the files, which rules out reading them in place.
 func (o Options) ConvertsColumns() bool {
-	return o.Retype.Any() || len(o.Format.Hashes)+len(o.Format.Widenings) > 0
+	return o.Retype.Any() || len(o.Format.Hashes)+len(o.Format.Units)+len(o.Format.Widenings) > 0
 }
 
 // MaxEagerBytes is the size of the largest dataset that Open decodes up front. Tests override it.

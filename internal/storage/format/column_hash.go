@@ -2,7 +2,6 @@ package format
 
 import (
 	"bytes"
-	"context"
 	"encoding/base64"
 	"encoding/json"
 	"errors"
@@ -24,15 +23,7 @@ func (h Hashes) Part(p Part) Part {
 	if len(h) == 0 {
 		return p
 	}
-	read, typed := p.Read, p.Typed
-	p.Columns = h.Columns(p.Columns)
-	p.Read = func(ctx context.Context, write func([]Column) error) error {
-		return read(ctx, func(columns []Column) error { return write(h.Columns(columns)) })
-	}
-	if typed != nil {
-		p.Typed = func(columns []Column) Part { return h.Part(typed(columns)) }
-	}
-	return p
+	return p.mapColumns(h.Columns)
 }
 
 // Columns returns columns with those in h replaced by their codes. A column that can't be hashed gets a Fault.

@@ -1,7 +1,6 @@
 package format
 
 import (
-	"context"
 	"fmt"
 	"slices"
 	"strconv"
@@ -27,30 +26,32 @@ func (w Widenings) Part(p Part) Part {
 	if len(w) == 0 {
 		return p
 	}
-	read, typed := p.Read, p.Typed
-	p.Columns = w.columns(p.Columns)
-	p.Read = func(ctx context.Context, write func([]Column) error) error {
-		return read(ctx, func(columns []Column) error { return write(w.columns(columns)) })
-	}
-	if typed != nil {
-		p.Typed = func(columns []Column) Part { return w.Part(typed(columns)) }
-	}
-	return p
+	return p.mapColumns(w.columns)
 }
 
 func (w Widenings) columns(columns []Column) []Column {
+	return convertEach(columns, func(c Column) (Column, error) {
+		if c.Kind == ipcfile.Value { // such a value records its own type and unit
+			return c, nil
+		}
+		return w[c.Name].apply(c)
+	})
+}
+
+// convertEach returns a copy of columns in which each readable column is replaced by the result of convert. An error
+// becomes that column's Fault.
+func convertEach(columns []Column, convert func(Column) (Column, error)) []Column {
 	columns = slices.Clone(columns) // nil stays nil
 	for i, c := range columns {
-		widening, ok := w[c.Name]
-		if !ok || c.Fault != "" || c.Kind == ipcfile.Value { // such a value records its own type and unit
+		if c.Fault != "" {
 			continue
 		}
-		widened, err := widening.apply(c)
+		converted, err := convert(c)
 		if err != nil {
-			widened = UnreadableColumn(c.Name, c.Rows, err)
+			converted = UnreadableColumn(c.Name, c.Rows, err)
 		}
-		widened.Keys, widened.PassageEnds = c.Keys, c.PassageEnds
-		columns[i] = widened
+		converted.Keys, converted.PassageEnds = c.Keys, c.PassageEnds
+		columns[i] = converted
 	}
 	return columns
 }

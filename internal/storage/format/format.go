@@ -170,8 +170,8 @@ func (f *Format) RowFiles(files []source.File) []source.File {
 	return rows
 }
 
-// Parts calls f.Open, fills in the default fields of the resulting parts, and applies Options.Hashes. Errors from opening
-// or reading the parts are classified as unreadable-file errors.
+// Parts calls f.Open, fills in the default fields of the resulting parts, and applies Options.Widenings, Hashes and
+// Units. Errors from opening or reading the parts are classified as unreadable-file errors.
 func (f *Format) Parts(ctx context.Context, set *Set) ([]Part, error) {
 	set.encodesColumns = true
 	parts, err := f.Open(source.WithPeeking(ctx), set)
@@ -182,7 +182,7 @@ func (f *Format) Parts(ctx context.Context, set *Set) ([]Part, error) {
 		setPartDefaults(parts, set.Files)
 	}
 	for i, p := range parts {
-		parts[i] = set.Hashes.Part(set.Widenings.Part(p.wrapReadErrors()))
+		parts[i] = set.Units.Part(set.Hashes.Part(set.Widenings.Part(p.wrapReadErrors())))
 	}
 	return parts, nil
 }

@@ -43,6 +43,8 @@ type Options struct {
 	Types map[string]string `json:"types,omitempty"`
 	// Hashes lists the columns of type hash:N, which Types omits. [Format.Parts] hashes them.
 	Hashes Hashes `json:"hashes,omitempty"`
+	// Units lists the columns of type time[UNIT], which Types omits. [Format.Parts] converts them.
+	Units Units `json:"units,omitempty"`
 	// Widenings lists the columns of a held-out split that take the types of the training split. [Format.Parts] converts them.
 	Widenings Widenings `json:"widenings,omitempty"`
 	// PartitionTypes holds the types of the Hive partition columns whose directory names alone suggest another type. See

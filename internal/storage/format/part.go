@@ -100,3 +100,16 @@ func setPartDefaults(parts []Part, files []source.File) {
 		p.Bytes = cmp.Or(p.Bytes, (size+int64(len(parts))-1)/int64(len(parts)))
 	}
 }
+
+// mapColumns wraps p so that its column types, and each block that it reads, pass through convert.
+func (p Part) mapColumns(convert func([]Column) []Column) Part {
+	read, typed := p.Read, p.Typed
+	p.Columns = convert(p.Columns)
+	p.Read = func(ctx context.Context, write func([]Column) error) error {
+		return read(ctx, func(columns []Column) error { return write(convert(columns)) })
+	}
+	if typed != nil {
+		p.Typed = func(columns []Column) Part { return typed(columns).mapColumns(convert) }
+	}
+	return p
+}

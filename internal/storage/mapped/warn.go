@@ -5,6 +5,7 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/shardfeed/shardfeed/internal/rows/timeunit"
 	"github.com/shardfeed/shardfeed/internal/rows/traits"
 	"github.com/shardfeed/shardfeed/internal/storage/ipcfile"
 )
@@ -29,9 +30,14 @@ func (t *Table) collectWarnings(file *ipcfile.File) (warnings []string) {
 		}
 	}
 	for _, name := range slices.Sorted(maps.Keys(t.opts.Types)) {
-		if actual, isRead := types[name]; isRead && actual != t.opts.Types[name] && t.opts.Hashes[name] == 0 {
+		actual, isRead := types[name]
+		unit, _ := timeunit.ParseType(t.opts.Types[name]) // an invalid type was rejected earlier
+		if unit > 0 && (isRead || t.opts.Whole) {         // with Whole, the column may be a field of a struct that is not flattened
+			continue
+		}
+		if isRead && actual != t.opts.Types[name] && t.opts.Hashes[name] == 0 {
 			warnings = append(warnings, fmt.Sprintf(traits.IgnoredTypeWarning+" of type %s: "+
-				"formats other than CSV only support conversion to category and hash:N", name, actual))
+				"formats other than CSV only support conversion to category, hash:N and time[UNIT]", name, actual))
 		} else if !isRead && !file.Has(name) {
 			warnings = append(warnings, fmt.Sprintf("Options.Types has no effect: there is no column %q", name))
 		}

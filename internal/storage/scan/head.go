@@ -288,7 +288,7 @@ func (s *Stream) checkDeclaredTypes() error {
 		name := s.Declared[column]
 		if _, ok := declarableTypes[name]; !ok && name != "category" {
 			return fault.Optionf("shards: Options.Types: column %q has unknown type %q; "+
-				"use bool, int64, uint64, float64, string, category, hash:N, or json for JSON objects and lists", column, name)
+				"use bool, int64, uint64, float64, string, category, hash:N, time[UNIT], or json for JSON objects and lists", column, name)
 		}
 	}
 	return nil

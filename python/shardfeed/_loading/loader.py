@@ -135,7 +135,7 @@ class Loader:
             yields an empty Batch, for which no collator is called.
         types: For CSV files, the types of columns: {"zip": "string"}. Others have the
             type that fits all their values.
-            In any format, "category" and "hash:N" give integer codes.
+            In any format, "category" and "hash:N" give integer codes, and "time[us]" sets the unit of times.
         tokens: For files that have only tokens: how many a row has. The default is 1024.
         token_type: The type of the tokens, such as "uint16", if the file doesn't say it.
         documents: End rows where documents end. An index of Megatron says where. In

@@ -60,7 +60,7 @@ func (f *Flags) Define(set *pflag.FlagSet, reserved ...string) {
 		"to reduce file server load in later epochs")
 	set.StringVar(&f.Field, "field", "", "for JSON: the `KEY` that contains the rows, such as data or result.rows")
 	set.StringVar(&f.Orient, "orient", "", "for JSON: the `LAYOUT`: records, columns, index, split, table, values or row (default: detected)")
-	set.Var(&columnsValue{kind: "TYPE", set: f.setType}, "types", "column types, such as city=category or user=hash:1000000; "+
+	set.Var(&columnsValue{kind: "TYPE", set: f.setType}, "types", "column types, such as city=category, user=hash:1000000 or sent=time[us]; "+
 		"CSV also supports other types, such as zip=string")
 	set.Var(&csvValue{settings: f.CSV}, "csv", "for CSV: pandas.read_csv options, such as skiprows=2,encoding=cp1252")
 	set.IntVar(&f.Tokens, "tokens", 0, "for token files: the number of tokens per row (default 1024)")

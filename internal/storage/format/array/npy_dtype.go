@@ -9,6 +9,7 @@ import (
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/base/lazy"
+	"github.com/shardfeed/shardfeed/internal/rows/timeunit"
 	"github.com/shardfeed/shardfeed/internal/storage/format"
 )
 
@@ -102,10 +103,6 @@ var (
 		"u4": batch.Uint32, "u8": batch.Uint64, "f2": batch.Float16, "f4": batch.Float32, "f8": batch.Float64, "M8": batch.Int64, "m8": batch.Int64,
 		"c8": batch.Float32, "c16": batch.Float64,
 	}
-	npyUnits = map[string]time.Duration{
-		"W": 7 * 24 * time.Hour, "D": 24 * time.Hour, "h": time.Hour, "m": time.Minute,
-		"s": time.Second, "ms": time.Millisecond, "us": time.Microsecond, "ns": time.Nanosecond,
-	}
 )
 
 // addField appends the fields that a NumPy type descriptor defines. descr is either a type string such as "<f4", or a
@@ -156,7 +153,7 @@ func (d *dtype) addSimpleField(name, code string, shape []int) error {
 		f.size *= 4
 	}
 	if m[4] == "" { // ignore multiples such as 7s, which may not divide other units evenly
-		f.unit = npyUnits[m[5]]
+		f.unit = timeunit.Parse(m[5])
 	}
 	switch {
 	case f.code == 'c' && f.typ != 0:
