@@ -67,7 +67,8 @@ func (r resumer) canUseHistory(c sampler.Cursor) bool {
 func (r resumer) checkFilesOfFixedOrder(c, at sampler.Cursor) error {
 	const label = "the dataset"
 	change := r.set.Fingerprint().ChangeSince(r.savedFiles.Source(0))
-	if err := runstate.CheckFileChange(label, change, r.cfg.Select != nil || runstate.SelectsRows(r.set)); err != nil {
+	selectsRows := r.cfg.Select != nil || runstate.SelectsRows(r.set)
+	if err := runstate.CheckFileChange(label, change, selectsRows); err != nil {
 		return fmt.Errorf("sampler: %w", err)
 	}
 	description := runstate.DescribeFileChange(label, change)
@@ -82,7 +83,9 @@ func (r resumer) checkFilesOfFixedOrder(c, at sampler.Cursor) error {
 		return fmt.Errorf("sampler: %w", err)
 	}
 	if isMidEpoch {
-		r.cfg.warnResume(runstate.SameRowsWarning(label, change))
+		r.cfg.warnResume(runstate.SameRowsWarning(label, change, selectsRows))
+	} else if selectsRows && !change.Appended {
+		r.cfg.warnResume(runstate.SelectionWarning(label, change))
 	}
 	return nil
 }

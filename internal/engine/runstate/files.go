@@ -34,9 +34,23 @@ func DescribeFileChange(label string, change fingerprint.Change) string {
 }
 
 // SameRowsWarning returns the warning for a run that keeps its position although the files of a source have changed.
-func SameRowsWarning(label string, change fingerprint.Change) string {
-	return DescribeFileChange(label, change) + "; the run keeps its position, on the assumption that they contain the same rows"
+// selectsRows is as for CheckFileChange.
+func SameRowsWarning(label string, change fingerprint.Change, selectsRows bool) string {
+	warning := DescribeFileChange(label, change) + "; the run keeps its position, on the assumption that they contain the same rows"
+	if selectsRows {
+		warning += "; " + selectionRisk
+	}
+	return warning
 }
+
+// SelectionWarning returns the warning for a source with a split, a selection or weights that begins a new epoch on
+// replaced files. Equal file names and row counts don't prove that the files contain the same rows.
+func SelectionWarning(label string, change fingerprint.Change) string {
+	return DescribeFileChange(label, change) + "; " + selectionRisk
+}
+
+const selectionRisk = "its split, selection or weights refer to rows by number, so held-out rows may be trained on " +
+	"if any rows have moved; in that case, " + newSourceAdvice
 
 // CheckFileChange returns an error for a change of files that even Config.AllowChanges does not permit. selectsRows is
 // whether the source has a split, a selection or weights, which refer to its rows by number.
@@ -79,16 +93,23 @@ func acceptsAnyFiles(saved, current Source) bool {
 
 // resumeOnChangedFiles decides how a single dataset continues after its files have changed.
 func (r *reconciler) resumeOnChangedFiles(saved, current Source, change fingerprint.Change) error {
+	selectsRows := r.data.Selected || SelectsRows(r.data.Set)
+	warnAboutSelection := func() {
+		if selectsRows && !change.Appended {
+			r.warnInexact("%s", SelectionWarning(singleLabel, change))
+		}
+	}
 	if !acceptsAnyFiles(saved, current) { // a derived dataset can only grow
 		if err := r.checkDatasetGrowth(saved, current); err != nil {
 			return err
 		}
+		warnAboutSelection()                               // one part of a concatenation may have grown, while another was replaced
 		return CheckFileChange(singleLabel, change, false) // checkDatasetGrowth has checked the selections
 	}
 	if isReordered := len(current.Paths) > 1 && hasMoved(saved, current); isReordered {
 		change.KeepsRows = false // the parts of a concatenation often have equal file names
 	}
-	if err := CheckFileChange(singleLabel, change, r.data.Selected || SelectsRows(r.data.Set)); err != nil {
+	if err := CheckFileChange(singleLabel, change, selectsRows); err != nil {
 		return err
 	}
 	if err := r.checkOrderFamily(saved); err != nil {
@@ -97,6 +118,7 @@ func (r *reconciler) resumeOnChangedFiles(saved, current Source, change fingerpr
 	description := DescribeFileChange(singleLabel, change)
 	r.result.FileChanges = append(r.result.FileChanges, description)
 	if !r.isMidEpoch() {
+		warnAboutSelection()
 		return nil
 	}
 	oldRows, err := r.countOldRows(saved, current, change)
@@ -107,13 +129,14 @@ func (r *reconciler) resumeOnChangedFiles(saved, current Source, change fingerpr
 		r.result.EndsEpoch = true
 		r.result.FileChanges, r.result.Changes = nil, r.result.FileChanges
 		r.warnInexact("%s; the rest of epoch %d is skipped, and the next epoch reads the new files", description, r.resumeAt.Epoch)
+		warnAboutSelection()
 	case oldRows < r.data.Set.Rows():
 		r.result.OldRows = oldRows
 		r.noteHarmlessChange("files were added to the dataset since the state was saved; "+
 			"epoch %d finishes on the %d old rows, and the next epoch reads all %d", r.resumeAt.Epoch, oldRows, r.data.Set.Rows())
 	default:
 		r.result.Stages = r.saved.Stages // keep the saved lanes
-		r.warnInexact("%s", SameRowsWarning(singleLabel, change))
+		r.warnInexact("%s", SameRowsWarning(singleLabel, change, selectsRows))
 	}
 	return nil
 }
@@ -165,7 +188,7 @@ func (r *reconciler) isReplaced(i, id int) (bool, error) {
 	switch {
 	case change.KeepsRows && slices.Equal(saved.Facts, current.Facts):
 		r.result.FileChanges = append(r.result.FileChanges, description)
-		r.warnInexact("%s", SameRowsWarning(saved.label(id), change))
+		r.warnInexact("%s", SameRowsWarning(saved.label(id), change, SelectsRows(r.datasets[i].Set)))
 		return false, nil
 	case !accepts || change.Appended && current.readsFilesDirectly():
 		return false, nil // resumeSource checks the growth

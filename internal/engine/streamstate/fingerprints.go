@@ -33,10 +33,11 @@ func (r *ResumedRun) updateFingerprint(source view.Source, saved *Source) error 
 	if change.Mismatch == "" {
 		return nil
 	}
-	if err := runstate.CheckFileChange(source.Label(), change, runstate.SelectsRows(source.Set)); err != nil {
+	selectsRows := runstate.SelectsRows(source.Set)
+	if err := runstate.CheckFileChange(source.Label(), change, selectsRows); err != nil {
 		return err
 	}
 	r.Changes = append(r.Changes, runstate.DescribeFileChange(source.Label(), change))
-	r.Warnings.Inexact = append(r.Warnings.Inexact, runstate.SameRowsWarning(source.Label(), change))
+	r.Warnings.Inexact = append(r.Warnings.Inexact, runstate.SameRowsWarning(source.Label(), change, selectsRows))
 	return nil
 }
