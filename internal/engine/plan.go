@@ -52,7 +52,7 @@ func (p *samplingPlan) forEpoch(epoch int) *samplingPlan {
 
 // setFingerprint sets the fingerprint that the plan's cursors record. sources is indexed by source ID.
 func (p *samplingPlan) setFingerprint(c Config, set *view.Set, sources []fingerprint.Source) {
-	p.files = fingerprint.Files{Sources: sources, Selection: view.HashSelection(c.Select)}
+	p.files = fingerprint.Files{Sources: sources, Selection: view.HashSelection(c.Select), Meanings: set.Meanings()}
 	p.files.IsCorrected = len(fingerprint.CorrectionsAfterV13(set.Corrections())) > 0
 	p.filesPrefix = p.files.Prefix()
 	// Without a prefix, the cursors would look like those from before the corrections. A mixture that needs no

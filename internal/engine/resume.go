@@ -46,6 +46,9 @@ func (r resumer) resume(c sampler.Cursor) (next *samplingPlan, at sampler.Cursor
 		return nil, c, fault.Optionf("sampler: Config.Select lists different rows than when the state was saved; " +
 			"restore the original selection, or start a new epoch without the saved state")
 	}
+	if err := saved.files.CheckMeanings(r.initialPlan.files); err != nil { // even with Config.AllowChanges
+		return nil, c, fmt.Errorf("sampler: %w", err)
+	}
 	if r.isMidStep {
 		next, at, err = r.resumeMidStep(c, saved)
 	} else {

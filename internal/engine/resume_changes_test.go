@@ -352,7 +352,7 @@ func TestResumeRejectsIncompatibleChanges(t *testing.T) {
 		{then: withNames, now: mixNamed(0, web.withWeight(1), as("code", code.dataset().Select([]int{1, 2}))), cfg: allowChangesConfig, want: []string{`source "code" has changed since`, "a selection of 2"}},
 		{then: withNames, now: withNames, cfg: engine.Config{AllowChanges: true, Seed: 1}, want: []string{"seed changed from 0 to 1"}},
 		{then: withNames, now: withNames, cfg: engine.Config{AllowChanges: true, Order: "torch"}, want: []string{"keyed/1(80) to torch/2(80)"}},
-		{then: withNames, now: withNames, edit: future("files/1", "files/2"), want: []string{"newer version", "files/2"}},
+		{then: withNames, now: withNames, edit: future("files/1", "files/3"), want: []string{"newer version", "files/3"}},
 		{then: withNames, now: withNames, edit: future("files/1(", "files/1(x"), want: []string{"corrupt", "fingerprint"}},
 		{then: withNames, now: withNames, edit: future("course/1", "course/2"), want: []string{"newer version", "course/2"}},
 		{then: withNames, now: withNames, edit: future(`"stages"`, `"ramps":1,"stages"`), want: []string{"newer version", "ramps"}},

@@ -1,8 +1,10 @@
 package view
 
 import (
+	"cmp"
 	"maps"
 	"slices"
+	"time"
 
 	"github.com/shardfeed/shardfeed/internal/rows/fingerprint"
 	rowtraits "github.com/shardfeed/shardfeed/internal/rows/traits"
@@ -33,6 +35,51 @@ func (s *Set) Fingerprint() fingerprint.Dataset {
 		s.fingerprint = fingerprint.New(listings, rows, classes, s.warn)
 	})
 	return s.fingerprint
+}
+
+// Meanings returns the distinct meanings that the time columns and matrices of the set's tables have in its batches.
+func (s *Set) Meanings() (all []fingerprint.Meaning) {
+	tables := slices.DeleteFunc(s.tables(), func(t *sourceTable) bool { return t.Table == nil }) // passthrough data
+	finest := map[string]time.Duration{}                                                         // see chooseTimeScales
+	for _, t := range tables {
+		for column, unit := range t.readTimeUnits() {
+			if !t.isTransformed() {
+				finest[column] = min(unit, cmp.Or(finest[column], unit))
+			}
+		}
+	}
+	add := func(m fingerprint.Meaning) {
+		if !slices.Contains(all, m) {
+			all = append(all, m)
+		}
+	}
+	for _, t := range tables {
+		units := t.readTimeUnits()
+		for _, column := range slices.Sorted(maps.Keys(units)) {
+			if !t.isTransformed() { // a transform receives the unit of its own files
+				units[column] = finest[column]
+			}
+			add(fingerprint.TimeMeaning(column, units[column]))
+		}
+		members := t.fileTraits().Members
+		for _, matrix := range slices.Sorted(maps.Keys(members)) {
+			add(fingerprint.MatrixMeaning(matrix, members[matrix]))
+		}
+	}
+	return all
+}
+
+// readTimeUnits returns the units of the time columns that t reads as numbers, by themselves or into a matrix.
+func (t *sourceTable) readTimeUnits() map[string]time.Duration {
+	traits, units := t.fileTraits(), map[string]time.Duration{}
+	for _, c := range t.Table.Columns() {
+		for _, name := range append([]string{c.Name}, traits.Members[c.Name]...) {
+			if traits.Units[name] > 0 && c.Kind == "number" {
+				units[name] = traits.Units[name]
+			}
+		}
+	}
+	return units
 }
 
 // SetImageCorrections records the corrections that affect how the set's images are decoded.

@@ -6,6 +6,8 @@
 //
 //	files/1(3:24:5d0c11aa:09af3b21:77e01c4d:c2b8e190) over keyed/1(24)
 //
+// Version 2 adds an entry for each time column and each matrix (see [Meaning]). Without them, version 1 is written.
+//
 // The text and all hashes are a stored format. Two fingerprints of the same files can differ as text, because the
 // contents of remote files are unknown, so compare them with Mismatch.
 package fingerprint
@@ -20,6 +22,7 @@ import (
 const (
 	formatName   = "files/"
 	formatStart  = formatName + "1("
+	formatStart2 = formatName + "2(" // replaces formatStart if there are Files.Meanings
 	formatEnd    = ") over "
 	noFiles      = "-"        // stands for a source whose files are unknown
 	selectionKey = "select="  // precedes Files.Selection
@@ -29,9 +32,10 @@ const (
 // Files is the fingerprint of all sources of a run. The zero value means that nothing is known, as in the cursors that
 // migrate.go handles.
 type Files struct {
-	Sources     []Source // indexed by the source's ID in the run
-	Selection   string   // a hash of pipeline.Config.Select, or "" if that is nil
-	IsCorrected bool     // whether the sources have any of CorrectionsAfterV13
+	Sources     []Source  // indexed by the source's ID in the run
+	Selection   string    // a hash of pipeline.Config.Select, or "" if that is nil
+	IsCorrected bool      // whether the sources have any of CorrectionsAfterV13
+	Meanings    []Meaning // the meanings of the time columns and matrices; nil if they are unknown
 }
 
 // Source is the fingerprint of the files of one source. The zero value means that the files are unknown.
@@ -108,13 +112,17 @@ func (f Files) Prefix() string {
 	for _, source := range f.Sources {
 		entries = append(entries, source.encode())
 	}
+	start := formatStart
+	for _, meaning := range f.Meanings {
+		start, entries = formatStart2, append(entries, meaning.encode())
+	}
 	if f.Selection != "" {
 		entries = append(entries, selectionKey+f.Selection)
 	}
 	if f.IsCorrected {
 		entries = append(entries, correctedEntry)
 	}
-	return formatStart + strings.Join(entries, " ") + formatEnd
+	return start + strings.Join(entries, " ") + formatEnd
 }
 
 func (s Source) encode() string {
@@ -135,6 +143,9 @@ func Cut(order string) (f Files, rest string, err error) {
 		return f, order, nil
 	}
 	text, isKnownVersion := strings.CutPrefix(order, formatStart)
+	if !isKnownVersion {
+		text, isKnownVersion = strings.CutPrefix(order, formatStart2)
+	}
 	if !isKnownVersion {
 		return f, "", fmt.Errorf("sampler: the saved state is from a newer version of shardfeed (unsupported format %.10q); upgrade shardfeed", order)
 	}
@@ -162,6 +173,8 @@ func decodeFiles(text string) (f Files, ok bool) {
 			f.Selection = selection
 		} else if entry == correctedEntry {
 			f.IsCorrected = true
+		} else if meaning, found := decodeMeaning(entry); found {
+			f.Meanings = append(f.Meanings, meaning)
 		} else if !strings.HasPrefix(entry, processKey) {
 			source, ok := decodeSource(entry)
 			if !ok {

@@ -146,7 +146,7 @@ func TestStoredText(t *testing.T) {
 }
 
 func FuzzCut(f *testing.F) {
-	for _, seed := range []string{"keyed/1(3)", "files/2(", "files/1(- 1:2:a::b:c:d.2.0123456789ab select=1 process=3) over x", "files/1(1:1:a:b:c:d:e.-9.) over "} {
+	for _, seed := range []string{"keyed/1(3)", "files/3(", "files/2(time=a:b matrix=c:%,d select=1) over ", "files/1(- 1:2:a::b:c:d.2.0123456789ab select=1 process=3) over x", "files/1(1:1:a:b:c:d:e.-9.) over "} {
 		f.Add(seed)
 	}
 	current := New([]*Listing{listingOf([]file{{"a", "1"}, {"b", "2"}}, new(atomic.Int64))}, 2, map[string][]string{"": {"x"}}, nil)

@@ -411,6 +411,12 @@ class Dataset(_Base):
         current = self._fingerprint()
         return "" if saved == current else fingerprints.mismatch(self._open(), saved, current)
 
+    def _check_meanings(self, saved: str) -> None:
+        """Raise ValueError if a column means something else than in an earlier result of _fingerprint."""
+        current = self._fingerprint()
+        if saved != current:
+            fingerprints.check_meanings(self._open(), saved, current)
+
     def _has_draw(self) -> bool:
         """Report whether weighted or mix was applied. A subclass may not have called the constructor."""
         files = vars(self).get("_files")

@@ -38,6 +38,13 @@ def mismatch(reader_process: Caller, saved: str, current: str) -> str:
     return "" if orders[0] == orders[1] else str(reader_process.call({"CompareFiles": orders}))
 
 
+def check_meanings(reader_process: Caller, saved: str, current: str) -> None:
+    """Raise ValueError if a time's unit or a matrix's columns differ between two fingerprints or orders."""
+    orders = [split(saved)[0], split(current)[0]]
+    if orders[0] != orders[1]:
+        reader_process.call({"CheckMeanings": orders})
+
+
 def with_process(order: str, process: int) -> str:
     """Return `order` with a fingerprint that applies only to the process with the given global rank."""
     fingerprint, rest = split(order)

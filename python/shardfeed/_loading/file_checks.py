@@ -39,6 +39,7 @@ def accept_fingerprint(state: State, reader: Reader) -> State:
         fingerprint = fingerprints.UNKNOWN
     if not reader.request["OwnSampler"]:
         return {**state, "order": fingerprint + rest}
+    fingerprints.check_meanings(reader.calls(), fingerprint, reader.table["order"])
     if fingerprints.mismatch(reader.calls(), fingerprint, reader.table["order"]):
         _resume_on_changed_files(state, fingerprint, reader)
     return {**state, "order": rest}

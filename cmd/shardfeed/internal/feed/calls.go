@@ -151,6 +151,8 @@ func (s *server) dispatch(ctx context.Context, c Call) ([]byte, error) {
 		return json.Marshal(engine.ParseOrder(*c.ParseOrder))
 	case c.CompareFiles != nil:
 		return s.compareFiles(c.CompareFiles[0], c.CompareFiles[1])
+	case c.CheckMeanings != nil:
+		return checkMeanings(c.CheckMeanings[0], c.CheckMeanings[1])
 	case c.Resolve != nil:
 		b, err := s.resolveStep(ctx, *c.Resolve, nil)
 		if err != nil {

@@ -196,6 +196,8 @@ type Call struct {
 	// CompareFiles has two Order strings. The result says how the second one's files differ from the first one's, and
 	// is empty if they match.
 	CompareFiles *[2]string
+	// CheckMeanings has a saved and a current Order string. The call fails if a time's unit or a matrix's columns differ.
+	CheckMeanings *[2]string
 	// Stats requests the time spent in each pipeline stage, and the worker and prefetch statistics.
 	Stats bool
 	// Rows requests the rows of a step, in the encoding of package rows.

@@ -44,6 +44,16 @@ func (s *server) compareFiles(savedOrder, currentOrder string) ([]byte, error) {
 	return json.Marshal(saved.Mismatch(current))
 }
 
+// checkMeanings handles Call.CheckMeanings.
+func checkMeanings(savedOrder, currentOrder string) ([]byte, error) {
+	saved, _, savedErr := fingerprint.Cut(savedOrder)
+	current, _, currentErr := fingerprint.Cut(currentOrder)
+	if err := cmp.Or(savedErr, currentErr, saved.CheckMeanings(current)); err != nil {
+		return nil, invalidRequest{errors.New(StateErrorMessage(err))}
+	}
+	return json.Marshal(nil)
+}
+
 // resumeErrorMessage formats an error about an incompatible saved state for Python users. Python has no global batch
 // size option, so if that size is the problem, the message explains how it is computed.
 func (r *Request) resumeErrorMessage(err error) string {

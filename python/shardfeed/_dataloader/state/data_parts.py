@@ -91,6 +91,14 @@ def find_changes(saved: Mapping[str, DataPart], dataset: UserDataset, samples_al
             yield from _compare(old, found, is_read_in_full=samples_all_rows and old.length == dataset_length(dataset))
 
 
+def check_meanings(saved: Mapping[str, DataPart], dataset: UserDataset) -> None:
+    """Raise ValueError if a column of a shardfeed.Dataset in `dataset` has changed its meaning, whatever its length."""
+    for found in _find_parts(dataset):
+        old = saved.get(found.where)
+        if old is not None and old.files and isinstance(found.value, Dataset):
+            found.value._check_meanings(old.files)
+
+
 def _may_be_data(found: _Found) -> bool:
     """Report whether a part has an entry for each row, or lists files of one type, such as shards or videos."""
     if found.has_all_rows:

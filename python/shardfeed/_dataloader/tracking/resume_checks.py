@@ -72,10 +72,12 @@ def check_data(saved: Record, record: Record, samplers: SamplerStack, at_load: A
     """Raise ValueError if a map-style Dataset has its saved length, but other files or another split.
 
     A new epoch may have new files, or the same ones in another order, unless that changes which rows are held out. It
-    may also have a new split, if the program evidently chooses one for each epoch.
+    may also have a new split, if the program evidently chooses one for each epoch. But the columns of a matrix must
+    stay the same.
     """
     if saved.data_parts is None and not saved.iterable:
         _check_without_data_parts(saved, samplers.dataset, starts_next_epoch)
+    data_parts.check_meanings(saved.data_parts or {}, samplers.dataset)
     # Each rank may have its own files or Subset, and a different world size then divides them differently.
     is_sharded = saved.share.ranks > 1 or record.share.ranks > 1
     is_comparable = saved.rank == record.rank and (saved.world_size == record.world_size or is_sharded)
