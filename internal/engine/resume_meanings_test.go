@@ -116,7 +116,7 @@ func TestSelectionOfReplacedFilesWarnsAtAnyPosition(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			d, cfg := newDailyFiles(t, 8, 1), engine.Config{BatchSize: 2}
-			data := derive(d.dataset(), &cfg) // this may set cfg.Select
+			data := derive(d.dataset(), &cfg)                         // this may set cfg.Select
 			_, cursors := runSteps(t, data, cfg, sampler.Cursor{}, 4) // they include the end of an epoch
 			d.write(d.path(1), strings.Repeat(`{"id": 7}`+"\n", 8))
 			data = derive(d.dataset(), &cfg)
