@@ -93,7 +93,7 @@ def test_rows_keep_the_precision_of_the_files(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize(("flags", "default"), [([], 2500), (["--types", "at=time[s]"], 0)])
-def test_index_has_its_own_unit_unless_another_is_set(command: str, tmp_path: Path, flags: list[str], default: int) -> None:
+def test_types_overrides_the_unit_of_an_index(command: str, tmp_path: Path, flags: list[str], default: int) -> None:
     write_times(tmp_path / "1.parquet", [2500], "us")
     index = tmp_path / "times.index"
     subprocess.run([command, "index", tmp_path / "1.parquet", "--out", index, *flags], check=True, capture_output=True)

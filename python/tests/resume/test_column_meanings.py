@@ -55,7 +55,7 @@ def test_finer_file_is_an_error_until_the_unit_is_set(tmp_path: Path, steps: int
     write_times(tmp_path / "1.parquet", "us")
     state = save(tmp_path, steps, **options)
     write_times(tmp_path / "2.parquet", "ns")
-    with pytest.raises(ValueError, match=r'column "at" has changed from time\[us\] to time\[ns\].*"time\[us\]" in types'):
+    with pytest.raises(ValueError, match=r'"at" has changed from time\[us\] to time\[ns\].*"time\[us\]" in types'):
         resume(tmp_path, state, "at", **options)
     assert resume(tmp_path, state, "at", types={"at": "time[us]"}, **options) == MICROSECONDS
 
