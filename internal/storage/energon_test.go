@@ -21,8 +21,6 @@ func energonFiles(t *testing.T) map[string]string {
 	return map[string]string{
 		"plain/shards/b0.tar":     encodeTar(t, "2.txt"),
 		"plain/shards/b1.tar":     encodeTar(t, "3.txt"),
-		"set/shards/a0.tar.idx":   "offsets",
-		"set/shards/a1.tar.idx":   "offsets",
 		"set/shards/a0.tar":       encodeTar(t, "0.txt"),
 		"set/shards/a1.tar":       encodeTar(t, "1.txt"),
 		"set/.nv-meta/split.yaml": energonSplits,

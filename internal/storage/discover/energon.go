@@ -26,7 +26,7 @@ func (s *search) doubtEnergonSplits(ctx context.Context, selected []source.File)
 	if s.Split == allSplits || s.Split == EveryFile || s.isExplicitFileList() {
 		return nil
 	}
-	archives := s.possibleEnergonArchives(selected)
+	archives := source.Filter(selected, func(f *source.File) bool { return strings.HasSuffix(f.Name, ".tar") })
 	roots := s.energonRoots(archives)
 	splits := make([]map[string]string, len(roots))
 	err := parallel.For(ctx, len(roots), parallel.Requests, func(ctx context.Context, i int) error {
@@ -45,16 +45,6 @@ func (s *search) doubtEnergonSplits(ctx context.Context, selected []source.File)
 		}
 	}
 	return err
-}
-
-// possibleEnergonArchives returns the selected tar files whose splits are worth looking for. Energon writes an .idx file
-// for each archive, so remote directories that were listed without any need no request.
-func (s *search) possibleEnergonArchives(selected []source.File) []source.File {
-	hasIndex := slices.ContainsFunc(s.files, func(f source.File) bool { return strings.HasSuffix(f.Name, ".tar.idx") })
-	return source.Filter(selected, func(f *source.File) bool {
-		isInRemoteDir := source.IsRemote(f.Name) && f.Root != f.Name
-		return strings.HasSuffix(f.Name, ".tar") && (hasIndex || !isInRemoteDir)
-	})
 }
 
 // findEnergonSplits returns the energonSplits file of dir, which is in the same storage as archive. A remote file that
