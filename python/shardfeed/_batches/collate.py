@@ -431,7 +431,7 @@ def _begins_with_number(value: object) -> bool:
 
 
 def _as_numeric_array(values: Any, dtype: str | None = None) -> Any:
-    """Convert numbers, or equal-length lists of numbers, to an array. Return None for other values."""
+    """Convert numbers, or equal-length lists of numbers, to an array. Return None if no type holds them exactly."""
     try:
         array = numpy.asarray(values)
     except ValueError:
@@ -442,9 +442,11 @@ def _as_numeric_array(values: Any, dtype: str | None = None) -> Any:
         return array
     if array.size == 0:
         return array.astype(dtype or "int64")
-    # NumPy falls back to float64, and loses precision, if some integers fit in int64 and others require uint64.
-    if array.dtype == "float64" and array.max() >= 2**63:
+    # NumPy falls back to float64, and loses precision, if integers are mixed with floats, or int64 with uint64.
+    if array.dtype == "float64" and (numpy.abs(array) >= 2**53).any():
         exact = numpy.array(values, object)
         if all(isinstance(number, int) for number in exact.flat):
             return exact.astype("uint64") if array.min() >= 0 else None
+        if dtype is None and any(isinstance(number, int) and float(number) != number for number in exact.flat):
+            return None
     return array if dtype is None else array.astype(dtype, copy=False)

@@ -45,3 +45,11 @@ def test_column_type_may_differ_between_metadata_files(tmp_path):
         image.save(tmp_path / folder / "0.png")
         (tmp_path / folder / "metadata.jsonl").write_text(json.dumps({"file_name": "0.png", "id": value}))
     assert read_and_cross_check(tmp_path, columns=["id"]) == [{"id": 1}, {"id": "x"}]
+
+
+@pytest.mark.parametrize("values", [[1.5, 2**53 + 1], [-(2**53) - 1, 1.5], [[1.5, 2**53 + 1], [0.5, 1]]])
+def test_transform_does_not_round_large_integer_beside_floats(tmp_path, values):
+    (tmp_path / "a.jsonl").write_text("".join(json.dumps({"x": x, "y": 2.0**60}) + "\n" for x in values))
+    (batch,) = Loader(tmp_path, 2, shuffle=False, transform=dict)
+    assert batch["x"] == values
+    assert batch["y"].tolist() == [2.0**60] * 2
