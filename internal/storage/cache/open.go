@@ -54,7 +54,7 @@ type Options struct {
 
 // ReadOptions returns o.Read with the settings derived from format f and o.SkipBad filled in. f may be nil.
 func (o Options) ReadOptions(f *format.Format) mapped.Options {
-	o.Read.Archive = f != nil && f.Archive
+	o.Read.Archive, o.Read.Folder = f != nil && f.Archive, f != nil && (f.Folder || f.ZippedFolder)
 	o.Read.SkipBad = o.SkipBad > 0
 	if f != nil && f.Takes&format.TakesCSV != 0 {
 		o.Read.FillText = respellFillText(o.Read.FillText, o.Format.Hashes)

@@ -183,6 +183,7 @@ type NullError struct {
 	Nulls   int64
 	Image   bool     // whether the column contains encoded images
 	Archive bool     // whether the rows are samples of a tar archive
+	Folder  bool     // whether the rows come from the metadata file of a media folder
 	Columns []string // the name and null count of every affected column
 	FillErr error    // the reason why the user's fill value cannot be used, if any
 }
@@ -198,7 +199,9 @@ func (e *NullError) Error() string {
 		plural = ""
 	}
 	advice := "remove these rows, or set Options.Fill to a single fill value or to one value per column"
-	if e.Image {
+	if e.Image && e.Folder {
+		advice = "remove these rows from the metadata file, or handle the missing images in a transform"
+	} else if e.Image {
 		advice = "remove these rows, or if the images are stored as separate files, call save_to_disk to embed them"
 	}
 	if e.Archive {

@@ -40,6 +40,7 @@ type Options struct {
 	// Archive indicates that each row is a sample from a tar archive, in which a null represents a missing file. If
 	// SkipBad is also set, Open accepts incomplete rows, and they fail when they are read.
 	Archive, SkipBad bool
+	Folder           bool // see ipcfile.NullError
 
 	isCountingNulls bool // accept all nulls so that expandNullError can count them
 }
@@ -286,7 +287,7 @@ func (t *Table) addRecords(s *shard, columns []ipcfile.Column) error {
 		values, rows, err := file.Values(k, columns)
 		null, isNull := errors.AsType[*ipcfile.NullError](err)
 		if isNull {
-			null.Archive = t.opts.Archive
+			null.Archive, null.Folder = t.opts.Archive, t.opts.Folder
 		}
 		if isNull && null.Row >= 0 {
 			null.Row += s.rows

@@ -135,3 +135,13 @@ def test_media_folder_has_an_opt_in_file_name_column(tmp_path):
     (tmp_path / "table.csv").write_text("x\n1\n")
     with pytest.raises(KeyError, match="Column 'file_name' was not found"):
         Dataset(tmp_path / "table.csv").column("file_name")
+
+
+def test_advice_for_an_empty_image_file(tmp_path):
+    random_image(0).save(tmp_path / "0.png")
+    (tmp_path / "1.png").touch()
+    with pytest.raises(OSError, match=r"1\.png.*the image is empty; replace or remove it, or set skip_bad"):
+        Dataset(tmp_path)[1]
+    with pytest.warns(UserWarning, match=r"1\.png"):
+        (batch,) = Loader(tmp_path, 2, skip_bad=1, transform=lambda row: {"width": row["image"].width})
+    assert set(batch["width"].tolist()) == {5}

@@ -109,8 +109,11 @@ var pillowModes = map[images.Mode]string{"": "RGB", images.RGB: "RGB", images.RG
 // to RGB by default, instead of keeping its color mode.
 func (e *encoder) writeImage(file []byte, column string, rgb bool) error {
 	if len(file) == 0 {
-		return errors.New("the image data is empty; if this is a Hugging Face dataset that stores only image paths, " +
-			"call save_to_disk to embed the images")
+		if source := e.fileOf(column); strings.Contains(source, ".arrow") || strings.Contains(source, ".parquet") {
+			return errors.New("the image data is empty; if this is a Hugging Face dataset that stores only image paths, " +
+				"call save_to_disk to embed the images")
+		}
+		return errors.New("the image is empty; replace or remove it, or set skip_bad to let a Loader skip it")
 	}
 	e.decoder.Frame = e.frames.Of(e.decoder.Column, file)
 	if e.isMask(file) {
