@@ -121,6 +121,12 @@ func (s *Schemas) Compare() (doubt *format.Doubt, warning string) {
 			continue
 		}
 		wide := widestFirst[0]
+		for _, pair := range [][2]fileSchema{{narrow, wide}, {wide, narrow}} {
+			if part, other := pair[0], pair[1]; part.lacksHeaderOf(other) {
+				cause := fmt.Sprintf("%s seems to be a part that lacks the header row of %s", part.file, other.file)
+				return &format.Doubt{Cause: cause, Advice: "add that header to every part, or open the files separately if they are different tables"}, ""
+			}
+		}
 		cause := fmt.Sprintf("%s and %s seem to belong to different tables: columns %q appear only in the first file, "+
 			"and columns %q only in the second; tables are not joined, so missing columns would be read as null",
 			wide.file, narrow.file, wide.columnsNotIn(narrow, 10), narrow.columnsNotIn(wide, 10))
@@ -141,8 +147,22 @@ var seriesPart = lazy.Regexp(`=[^/]*/|\b[0-9a-f]{4,}\b|[0-9]+`)
 func (s fileSchema) mayBeOtherVersion(wide fileSchema) bool {
 	added := len(s.columnsNotIn(wide, len(s.names)))
 	shared := len(s.names) - added
-	series := func(file string) string { return seriesPart().ReplaceAllString(format.TrimCompression(file), "0") }
-	return shared >= 3*added || shared > 0 && series(s.file) == series(wide.file)
+	return shared >= 3*added || shared > 0 && s.series() == wide.series()
+}
+
+// series returns the name of the file without the parts that vary among the files of one table.
+func (s fileSchema) series() string {
+	return seriesPart().ReplaceAllString(format.TrimCompression(s.file), "0")
+}
+
+// lacksHeaderOf reports whether s is a text table that seems to continue other, but has no header. Its columns are then
+// named f0, f1 and so on, or after the values in its first row.
+func (s fileSchema) lacksHeaderOf(other fileSchema) bool {
+	isText := format.HasSuffix(s.file, []string{".csv", ".tsv", ".txt"})
+	if !isText || len(s.names) != len(other.names) || len(s.columnsNotIn(other, len(s.names))) < len(s.names) {
+		return false
+	}
+	return s.names[0] == "f0" || other.names[0] != "f0" && s.series() == other.series()
 }
 
 // isRelated reports whether s seems to belong to the same table as wide, which has at least as many columns. See

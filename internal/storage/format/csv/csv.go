@@ -2,6 +2,7 @@ package csv
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -24,7 +25,7 @@ import (
 const Version = 0 + text.Version
 
 // ChecksVersion is the format.Format.ChecksVersion of this package's formats.
-const ChecksVersion = 3
+const ChecksVersion = 4
 
 // These extensions identify a CSV file regardless of its contents. If Format referred to a variable instead, it would
 // be initialized at startup, and every program would link this package's reader.
@@ -68,7 +69,8 @@ func rejectPlainText(ctx context.Context, _, files []source.File) []source.File 
 		if err != nil || len(head) == 0 {
 			continue
 		}
-		if text.Format.HasSuffix(f.Name) && !looksLikeTable(head) {
+		hasOnlyNumbers := len(bytes.Trim(head, "0123456789+-. \t\r\n")) == 0 // like the targets beside a table of features
+		if text.Format.HasSuffix(f.Name) && !looksLikeTable(head) && !hasOnlyNumbers {
 			prose++
 		}
 	}
@@ -208,7 +210,8 @@ func (s *dataset) compareFiles(ctx context.Context, set *format.Set) error {
 	byName := map[string]traits{}
 	byPosition := map[string]traits{}
 	step := 1 + len(set.Files)/32 // a sample of the files is enough
-	err := parallel.For(ctx, (len(set.Files)+step-1)/step, parallel.Requests, func(ctx context.Context, i int) error {
+	widths := make([]fileWidth, (len(set.Files)+step-1)/step)
+	err := parallel.For(ctx, len(widths), parallel.Requests, func(ctx context.Context, i int) error {
 		t, err := (&file{File: &format.File{File: set.Files[i*step]}, set: s}).openUnchecked(ctx)
 		if fault.IsStorageFailure(err) {
 			return err
@@ -226,6 +229,7 @@ func (s *dataset) compareFiles(ctx context.Context, set *format.Set) error {
 			words += t.textHeads
 			numbers += t.numericHeads
 			firstLines[t.firstLine] = true
+			widths[i] = fileWidth{t.File.Name, len(t.names), t.isUnnamed[len(t.names)-1], t.hasNames}
 		}
 		if t.notation.decimal == 0 {
 			s.decimalMarks |= decimalMarks(columns)
@@ -251,7 +255,27 @@ func (s *dataset) compareFiles(ctx context.Context, set *format.Set) error {
 		s.textColumns[column] = all&hasText != 0
 	}
 	maps.DeleteFunc(s.largeNumberTraits, func(_ string, t traits) bool { return t&(hasLarge|hasLeadingZeros) == 0 || t&hasText != 0 })
-	return err
+	widths = slices.DeleteFunc(widths, func(w fileWidth) bool { return w.fields == 0 || w.hasNames && !s.isHeaderless })
+	return cmp.Or(err, checkWidths(widths, set.Choice))
+}
+
+// fileWidth describes the first row of a file. An empty field at its end may only be a trailing separator.
+type fileWidth struct {
+	file                    string
+	fields                  int
+	endsWithEmpty, hasNames bool
+}
+
+// checkWidths raises a doubt if files without a header have different widths, as features and their targets have.
+func checkWidths(widths []fileWidth, choice format.Choice) error {
+	for _, a := range widths {
+		if i := slices.IndexFunc(widths, func(b fileWidth) bool { return b.fields < a.fields-1 || b.fields < a.fields && !a.endsWithEmpty }); i >= 0 {
+			cause := fmt.Sprintf("%s and %s seem to belong to different tables: they have no header, and %d and %d columns, "+
+				"but their rows would be stacked", a.file, widths[i].file, a.fields, widths[i].fields)
+			return choice.Check(format.Doubt{Cause: cause, Advice: "open each table separately, or write their columns side by side into one file"})
+		}
+	}
+	return nil
 }
 
 // inferTypes infers the type of each column from roughly the first limit bytes of the file. Types from Options.Types

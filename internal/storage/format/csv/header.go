@@ -257,6 +257,7 @@ func (t *rowReader) readHeader(ctx context.Context) error {
 	t.firstLine = string(bytes.Join(s.fields, newline))
 	t.doubtTokenGroups()
 	header := t.repeatsCardNames(s.fields) || t.isHeader(s.fields)
+	t.hasNames = header && (hasHeaderText(s.fields) || t.opts.isSet("header"))
 	if !header {
 		t.pending = append(t.pending, savedText{bytes.Clone(text), t.Line})
 	} else {
@@ -305,6 +306,9 @@ func (t *rowReader) isHeader(fields [][]byte) bool {
 	advice := ""
 	if t.csv.isFormatGuessed() {
 		advice = "; if the file is not a table, " + textAdvice
+	}
+	if set.firstRowsDiffer {
+		advice += "; if this file is a part that lacks the header of the other files, add that header instead"
 	}
 	t.addDoubt(t.Line, "the first row looks like a row of data, but may be the header; "+
 		"set header=none in the csv option to read it as data, or header=0 to read it as column names%s", advice)

@@ -29,6 +29,7 @@ type rowReader struct {
 	names                   []string // the column names
 	isUnnamed               []bool   // for each column, whether its name is empty in the file
 	indexLevels             int      // how many of the first columns are the index of a pandas DataFrame
+	hasNames                bool     // whether the first row is a header even if other files begin differently
 	quoteAll                bool     // whether all fields are quoted, in which case "" may mean null
 	firstLine               string   // the fields of the first row, joined with newlines
 	textHeads, numericHeads int      // how many numeric columns have text, or a number, in the first row
