@@ -59,10 +59,13 @@ func TestListOfASplitIsNotTheData(t *testing.T) {
 func TestSampleSubmissionIsNotTheData(t *testing.T) {
 	const table = "id,n\n1,0\n"
 	archives := tree{"train.zip": zipOfTree(t, photos("cat", "dog")), "test1.zip": zipOfTree(t, photos("test1"))}
-	for _, split := range []string{"", "train"} {
-		message := classError(t, inDirectory(t, archives.with("sampleSubmission.csv", table)), storage.Options{Split: split}, "sample submission")
-		checkClasses(t, quoted(t, `open '(.*?)'`, message), storage.Options{Split: split}, classResult{4, "cat=0 dog=1", false})
-	}
+	competition := inDirectory(t, archives.with("sampleSubmission.csv", table))
+	checkClasses(t, competition, storage.Options{Split: "train"}, classResult{4, "cat=0 dog=1", true})
+	checkClasses(t, competition, storage.Options{Split: "test"}, classResult{2, "", true})
+	message := classError(t, competition, storage.Options{}, "has the splits")
+	checkClasses(t, quoted(t, `such as '(.*?)'`, message), storage.Options{}, classResult{4, "cat=0 dog=1", false})
+	checkClasses(t, inDirectory(t, photos("cat", "dog").with("sample_submission.csv", table)), storage.Options{}, classResult{4, "cat=0 dog=1", false})
+	classError(t, inDirectory(t, tree{"train.7z": "7z\x00", "sample_submission.csv": table}), storage.Options{}, "sample submission")
 	checkClasses(t, inDirectory(t, tree{"train.zip": archives["train.zip"], "train.csv": table}), storage.Options{}, classResult{rows: 1})
 	checkClasses(t, inDirectory(t, tree{"sample_submission.csv": table, "notes.pdf": "%PDF"}), storage.Options{}, classResult{rows: 1})
 }

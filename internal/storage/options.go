@@ -135,7 +135,7 @@ func (o Options) cacheOptionsFor(found *discover.Found) cache.Options {
 	opts.Format = found.Card.Apply(opts.Format)
 	opts.Format.Classes, opts.Format.EveryIndex = found.Classes, o.Split == discover.EveryFile
 	opts.Format.Required, opts.Format.Choice = found.Required, found.Choice
-	opts.Format.Members, opts.Format.ArraySplits = found.Members, found.ArraySplits
+	opts.Format.Members, opts.Format.ArraySplits, opts.Format.OtherSamples = found.Members, found.ArraySplits, found.OtherSamples
 	opts.Format.ImageNames = o.ImageNames && found.Index == nil && (found.Shards != nil || found.Format != nil && found.Format.RichTypes)
 	if found.Format != nil && found.Format.Takes&format.TakesCSV != 0 && o.hasUntrimmedColumnName() {
 		settings := map[string]string{"skipinitialspace": "false"}

@@ -243,9 +243,7 @@ func cachedPreview(ctx context.Context, key string, files []source.File, read fu
 // hasComparableTypes reports whether the files that were found at path may be a held-out split of a table whose types
 // can differ between splits. An index keeps the types that it was built with.
 func hasComparableTypes(path string, found *discover.Found, split string) bool {
-	f := cmp.Or(found.Format, arrow.Format)
-	isTable := f.RichTypes || f.Takes&(format.TakesCSV|format.TakesJSON) != 0
-	if found.Index != nil || !isTable {
+	if found.Index != nil || !cmp.Or(found.Format, arrow.Format).IsTable() {
 		return false
 	} else if split == "" || split == discover.EveryFile {
 		return discover.LooksHeldOut(path) && !isPipe(path)

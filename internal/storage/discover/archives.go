@@ -44,7 +44,7 @@ func (s *search) searchMembers(ctx context.Context, d *Found, splits splitFiles,
 			return err
 		} else if g.found != nil {
 			groups = append(groups, g)
-			d.Doubts = append(d.Doubts, g.found.Doubts...)
+			d.Doubts, d.OtherSamples = append(d.Doubts, g.found.Doubts...), append(d.OtherSamples, g.found.OtherSamples...)
 		}
 	}
 	if groups == nil { // the archives may contain arrays
@@ -63,7 +63,7 @@ func (s *search) searchMembers(ctx context.Context, d *Found, splits splitFiles,
 	if !isDefault {
 		d.Members, d.Classes = members, classes
 	}
-	if !hasSameRows {
+	if !hasSameRows || d.OtherSamples != nil {
 		format.NoteCorrection(ctx, "a zip archive now has the same files, splits and class numbers as its unpacked directory")
 	}
 	return err

@@ -25,7 +25,7 @@ var errNotCacheable = errors.New("the search has met an error or a doubt")
 type memberSelection struct {
 	NeedsMoreArchives bool // if set, the result is under a key that also covers the next kind of archives
 	Members           []format.MemberRange
-	Classes           []string
+	Classes, Others   []string // Others is Found.OtherSamples
 	Warnings, Unread  []string // Warnings includes the corrections
 }
 
@@ -45,7 +45,7 @@ func (s *search) selectMembers(ctx context.Context, d *Found, splits splitFiles,
 	searchOnce := sync.OnceFunc(func() {
 		fresh = &memberSelection{}
 		searchErr = s.searchMembers(s.recordMessages(ctx, fresh), d, splits, others, unknownSplit)
-		fresh.Members, fresh.Classes = d.Members, d.Classes
+		fresh.Members, fresh.Classes, fresh.Others = d.Members, d.Classes, d.OtherSamples
 	})
 	defer func(unread func(string)) { s.Unread = unread }(s.Unread)
 
@@ -111,7 +111,7 @@ func (s *search) recordMessages(ctx context.Context, selection *memberSelection)
 
 // replay has the same effects as the search that has produced selection.
 func (s *search) replay(ctx context.Context, selection memberSelection, d *Found) {
-	if selection.Members != nil {
+	if d.OtherSamples = selection.Others; selection.Members != nil {
 		d.Members, d.Classes = selection.Members, append([]string{}, selection.Classes...) // gob decodes an empty slice as nil
 	}
 	for _, name := range selection.Unread {

@@ -3,6 +3,8 @@ package discover
 // This file handles the files that accompany a dataset's data, such as a sample submission or a list of a split's images.
 
 import (
+	"bytes"
+	"context"
 	"fmt"
 	"path"
 	"slices"
@@ -23,12 +25,7 @@ func isCompanion(rel string) bool {
 	isMark := func(word string) bool {
 		return slices.Contains(companionWords, word) || slices.Contains(reportWords, word)
 	}
-	return isSubmission(rel) || slices.ContainsFunc(splitname.Words(rel), isMark)
-}
-
-// isSubmission reports whether a file is named like the template for a competition's answers, such as sampleSubmission.csv.
-func isSubmission(name string) bool {
-	return slices.ContainsFunc(splitname.Words(path.Base(name)), func(word string) bool { return strings.HasSuffix(word, "submission") })
+	return all.IsSubmission(rel) || slices.ContainsFunc(splitname.Words(rel), isMark)
 }
 
 // doubtCompanions records a doubt if the files that are read only accompany the data, which is among the other files of
@@ -37,7 +34,7 @@ func (s *search) doubtCompanions(read, config []source.File) {
 	if len(read) == 0 || len(read) == len(config) {
 		return
 	}
-	if !slices.ContainsFunc(read, func(f source.File) bool { return !isSubmission(f.Name) }) {
+	if !slices.ContainsFunc(read, func(f source.File) bool { return !all.IsSubmission(f.Name) }) {
 		s.doubtSubmission(read, filelist.Subtract(config, read))
 	} else if format.InMetaDir(read[0]) {
 		samples := format.FilterByName(config, format.MemoizeByExt(format.IsMediaFile))
@@ -57,13 +54,35 @@ func (s *search) doubtSubmission(submissions, unread []source.File) {
 	if len(training) == 0 {
 		return
 	}
-	advice := "unpack the training data, or convert it to a supported format, and open that"
-	if name := training[0].Name; len(training) == 1 && format.Ext(name) == ".zip" && path.Ext(format.TrimExt(name)) == "" {
-		advice = fmt.Sprintf("to read the training data, open '%s'", s.escape(name))
-	}
 	s.doubt(format.Doubt{
 		Cause:  fmt.Sprintf("%s: the rows would come from a sample submission, and not from %s", s.path, training[0].Name),
 		Files:  namesOf(submissions),
-		Advice: advice,
+		Advice: "unpack the training data, or convert it to a supported format, and open that",
+	})
+}
+
+// doubtHiddenMedia records a doubt if the files that are read, in format f, are tables that hide the audio or video among the
+// selected files. Tables that are named after their split, like those of Common Voice, do not hide the clips of all splits.
+func (s *search) doubtHiddenMedia(ctx context.Context, f *format.Format, read, selected []source.File) {
+	const maxExamples = 10
+	isSplitTable := s.selectsSplits() && len(read) > 0 && splitname.HasAny(s.relPath(read[0]))
+	clips := source.Filter(filelist.Subtract(selected, read), func(file *source.File) bool {
+		medium := format.MediaTypeOf(file.Name)
+		return medium != nil && medium != format.ImageMedia && (!isSplitTable || splitname.HasAny(s.relPath(*file)))
+	})
+	if !f.IsTable() || s.Format.Format != "" || len(read) == 0 || len(clips) < len(read) {
+		return
+	}
+	if _, hasReadme := s.lookupFile("README.md"); len(clips) == 1 || hasReadme && len(clips) <= maxExamples {
+		head, _ := format.Head(ctx, read[0]) // runSearch reports a storage failure
+		if !slices.ContainsFunc(clips, func(clip source.File) bool { return bytes.Contains(head, []byte(path.Base(clip.Name))) }) {
+			return // the clips merely illustrate the table
+		}
+	}
+	s.doubt(format.Doubt{
+		Cause: fmt.Sprintf("%s: the rows would come from the table %s, and would lack the %s files", s.path, read[0].Name, format.MainMediaType(clips).Column),
+		Advice: fmt.Sprintf("to read those files, open '%s'; to read them with the table's columns, replace the table with %smetadata.csv, "+
+			"which must list their relative paths in the column file_name", format.GlobPattern(clips), s.base),
+		Files: namesOf(clips), AreOmitted: true,
 	})
 }

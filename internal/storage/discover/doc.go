@@ -1,6 +1,6 @@
 // Package discover resolves a dataset path to its files, in row order, and detects their format. It reads
-// listings, small metadata files and the first bytes of data files, but no rows. The rules are documented for
-// users in docs/formats/files.md.
+// listings, small metadata files and the first bytes of data files. Of the rows, it reads only the columns split
+// and file_name (columns.go). The rules are documented for users in docs/formats/files.md.
 //
 // The package uses these terms:
 //
@@ -55,6 +55,8 @@
 //   - The outermost directory is the class, as in torchvision, and a dataset with one class still has labels.
 //     A class that is absent from the training split does not renumber the other classes (classes.go).
 //     A sample without a class among classes is skipped, or is a doubt (unlabeled.go).
+//   - A metadata file above the splits gives each split its rows. A column named split that holds out rows is an
+//     error if nothing else defines the requested split (columns.go).
 //   - Only some reader settings in a card, such as sep, are applied (card_settings.go). .huggingface.yaml is not read.
 //   - Directories whose names begin with an underscore are skipped, with a warning. Beside classes, they are a doubt.
 //

@@ -54,6 +54,8 @@ type Found struct {
 	Unlisted  []Unlisted
 	// ArraySplits selects the arrays to read in .npz files; see format.Options.
 	ArraySplits []string
+	// OtherSamples identifies the rows of a metadata file that belong to other splits; see format.Options.
+	OtherSamples []string
 	// PartitionTypes holds the types of some Hive partition columns; see format.Options.
 	PartitionTypes map[string]string
 	// Snapshot lets a later search find the same files.
@@ -214,6 +216,7 @@ func (s *search) findInConfig(ctx context.Context, c config, seen map[string]boo
 		filelist.AddNames(seen, chosen)
 	}
 	d := s.common
+	chosen = s.addSharedMetadata(ctx, &d, chosen, c.files, splits)
 	d.Files, d.Manifests.FullDirs = chosen, map[string]bool{}
 	d.Choice = s.newChoice(splits, chosen)
 	allSelected := len(chosen) == len(s.files)
@@ -247,6 +250,9 @@ func (s *search) findInConfig(ctx context.Context, c config, seen map[string]boo
 		return nil, err
 	}
 	if err := s.checkPlainTextOptions(ctx, f, d.Files); err != nil {
+		return nil, err
+	}
+	if err := s.checkSplitColumn(ctx, &d, f, c, splits); err != nil {
 		return nil, err
 	}
 	f.WarnUnused(ctx, s.Format, d.Files)
@@ -299,6 +305,8 @@ func (s *search) findInConfig(ctx context.Context, c config, seen map[string]boo
 	s.doubtOmittedFiles(&d, f, chosen)
 	if !f.Folder {
 		s.doubtCompanions(d.Files, c.files)
+		s.doubtOutsidePaths(ctx, &d)
+		s.doubtHiddenMedia(ctx, f, d.Files, chosen)
 	}
 	return &d, nil
 }

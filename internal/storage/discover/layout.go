@@ -17,6 +17,7 @@ import (
 	"github.com/shardfeed/shardfeed/internal/storage/discover/filelist"
 	"github.com/shardfeed/shardfeed/internal/storage/format"
 	"github.com/shardfeed/shardfeed/internal/storage/format/all"
+	"github.com/shardfeed/shardfeed/internal/storage/format/folder"
 	"github.com/shardfeed/shardfeed/internal/storage/source"
 )
 
@@ -392,12 +393,15 @@ func (s *search) selectSplits(splits splitFiles) ([]source.File, error) {
 	switch {
 	case s.Split == "" && hasMultipleSplits && !s.pathNamesSplits(names):
 		paths := map[string]string{}
+		sharesMetadata := !folder.HasMetadata(all) && folder.HasMetadata(s.files) && format.MainMediaType(all) != nil
 		for _, name := range names {
 			key := name
 			if canonical := keywords[strings.ToLower(name)]; splits.resolveName(canonical) == name {
 				key = canonical
 			}
-			paths[key] = s.patternFor(splits[name])
+			if paths[key] = s.path; !sharesMetadata { // the split's own path would lose its labels
+				paths[key] = s.patternFor(splits[name])
+			}
 		}
 		return nil, &SplitError{s.path, paths}
 	case s.isDir:
@@ -408,7 +412,8 @@ func (s *search) selectSplits(splits splitFiles) ([]source.File, error) {
 
 // unknownSplitError returns the error for a split name that is not among the dataset's splits.
 func (s *search) unknownSplitError(name string, splits []string) error {
-	return fault.Optionf("shards: %s has no split %q; set Options.Split to one of %q, or combine several with +", s.path, name, splits)
+	return fault.Optionf("shards: %s has no split %q; set Options.Split to one of %q, or combine several with +; if a column names the splits, %s",
+		s.path, name, splits, splitColumnAdvice)
 }
 
 // pathNamesSplits reports whether the dataset's path asks for each of splits, because it lists every file or mentions

@@ -42,7 +42,8 @@ func (s *search) doubtSplitLists(unread []source.File, filePerSample bool) {
 	}
 	advice := "to read the training files alone, select them with a pattern or list them in braces"
 	if filePerSample {
-		advice = "to read the training files alone, add a metadata.csv that lists them in the column file_name, with their labels in another column"
+		advice = "to read the training files alone, add a metadata.csv that lists them in the column file_name, with their labels in another column; " +
+			`to read any split with its classes, set Options.Split to "all", include file_name in Options.Columns, and select the listed rows`
 	}
 	s.doubt(format.Doubt{
 		Cause:        s.path + ": all rows would be read as training data, but files that shardfeed does not read seem to list several splits",

@@ -158,6 +158,9 @@ func (f *Format) IsFlat(files []source.File) bool { return f.Flat != nil && f.Fl
 // HasJSON returns f.JSON(files), or false if f.JSON is nil.
 func (f *Format) HasJSON(files []source.File) bool { return f.JSON != nil && f.JSON(files) }
 
+// IsTable reports whether the files of f are tables, such as CSV, JSON or Parquet.
+func (f *Format) IsTable() bool { return f.RichTypes || f.Takes&(TakesCSV|TakesJSON) != 0 }
+
 // RowFiles returns the files that contain rows, omitting captions, metadata and indexes.
 func (f *Format) RowFiles(files []source.File) []source.File {
 	if f.HasRows == nil {

@@ -67,6 +67,8 @@ type Options struct {
 	// ArraySplits selects the arrays to read in .npz files, such as x_train and y_train for "train". If it is nil, all
 	// arrays are read.
 	ArraySplits []string `json:"array_splits,omitempty"`
+	// OtherSamples lists the prefixes of the paths in a metadata file's FileName column whose rows belong to other splits.
+	OtherSamples []string `json:"other_samples,omitempty"`
 	// EveryIndex also reads the MDS indexes that were merged into a parent directory's index.
 	EveryIndex bool `json:"every_index,omitempty"`
 	// FileNames adds the FileName column to folder datasets.

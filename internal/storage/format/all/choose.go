@@ -5,8 +5,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"path"
 	"slices"
+	"strings"
 
+	"github.com/shardfeed/shardfeed/internal/files/splitname"
 	"github.com/shardfeed/shardfeed/internal/storage/format"
 	"github.com/shardfeed/shardfeed/internal/storage/format/array"
 	"github.com/shardfeed/shardfeed/internal/storage/format/folder"
@@ -30,6 +33,9 @@ func Choose(ctx context.Context, files []source.File, opts format.Options) (*for
 	if opts.Format != "" {
 		return chooseExplicit(ctx, files, opts)
 	}
+	if f, read := chooseBesideSubmissions(ctx, files, opts); f != nil {
+		return f, read, nil
+	}
 	f, read, err := choose(ctx, files, opts)
 	if err != nil && !errors.Is(err, ErrUnknown) {
 		return nil, nil, err
@@ -45,6 +51,33 @@ func Choose(ctx context.Context, files []source.File, opts format.Options) (*for
 		return f, read, err
 	}
 	return array.Tokens, npy, nil
+}
+
+// IsSubmission reports whether a file is named like the template for a competition's answers, such as sampleSubmission.csv.
+func IsSubmission(name string) bool {
+	return slices.ContainsFunc(splitname.Words(path.Base(name)), func(word string) bool { return strings.HasSuffix(word, "submission") })
+}
+
+// chooseBesideSubmissions is like Choose for a competition whose data has another format than its submissions. Otherwise it
+// returns nil. A file such as forum_submission.csv may be data, so the files must also show that they are a competition's.
+func chooseBesideSubmissions(ctx context.Context, files []source.File, opts format.Options) (*format.Format, []source.File) {
+	i := slices.IndexFunc(files, func(file source.File) bool {
+		return strings.Contains(file.Name, "ubmission") && IsSubmission(file.Name)
+	})
+	if i < 0 || format.IsMediaFile(files[i].Name) {
+		return nil, nil
+	}
+	f, read, err := Choose(ctx, format.FilterByName(files, func(name string) bool { return format.IsMediaFile(name) || !IsSubmission(name) }), opts)
+	if err != nil || f.HasSuffix(files[i].Name) { // the caller reports the error
+		return nil, nil
+	}
+	isTemplate := strings.Contains(strings.ToLower(path.Base(files[i].Name)), "sample") && !f.Unparsed
+	if !isTemplate && !slices.ContainsFunc(read, func(file source.File) bool { return splitname.HasAny(file.Below()) }) {
+		return nil, nil
+	} else if slices.Contains(Fallbacks(), f) {
+		format.NoteCorrection(ctx, "a sample submission is no longer read instead of the data")
+	}
+	return f, read
 }
 
 // rejectWorkbook returns an error if the first of files that is named like a spreadsheet workbook is binary.

@@ -12,7 +12,7 @@
 // which no path refers to a file remains text.
 //
 // Audio, video, zip archives and images that need Pillow are read only if the folder has no other data, or if the
-// path selects them explicitly.
+// path selects them explicitly. Package discover raises a doubt if a table hides audio or video that way.
 package folder
 
 import (

@@ -40,7 +40,7 @@ type pathResolver struct {
 	isListed    []bool                 // for each file, whether a metadata row refers to it
 	refColumns  map[string]bool        // the columns that store file references instead of copied contents
 	columns     map[string]mediaColumn // the columns whose paths are replaced by files, by original name
-	skipped     map[metadataRow]bool   // the rows that are skipped because a file is missing
+	skipped     map[metadataRow]bool   // the rows that belong to another split, or lack a file
 
 	hasUndecodedNames bool // whether the name of a media file is not valid UTF-8
 	keepsPaths        bool // whether the metadata has a file_name column that is kept as text
@@ -64,20 +64,20 @@ type mediaColumn struct {
 	missing error
 }
 
-// newPathResolver finds the metadata columns whose paths refer to files. required lists the columns that the user
-// needs (Options.Required). If skip is not nil, rows that lack a file in such a column are passed to it and omitted.
-func newPathResolver(
-	ctx context.Context, files []source.File, blocks []*metadataBlock, required []string, trustsIndex bool,
-	skip func(*format.RowError) error,
-) (*pathResolver, error) {
+// newPathResolver finds the metadata columns whose paths refer to set.Files. If set.Mode.Skip is not nil, rows that lack a
+// file in a column of set.Required are passed to it and omitted.
+func newPathResolver(ctx context.Context, set *format.Set, blocks []*metadataBlock) (*pathResolver, error) {
+	files, required, trustsIndex, skip := set.Files, set.Required, set.Choice.TrustsIndex, set.Mode.Skip
 	l := &pathResolver{
 		files:       files,
 		indexByName: make(map[string]int, len(files)),
 		isListed:    make([]bool, len(files)),
 		refColumns:  map[string]bool{},
 		columns:     map[string]mediaColumn{},
+		skipped:     map[metadataRow]bool{},
 		trustsIndex: trustsIndex,
 	}
+	l.skipOtherSplits(blocks, set.OtherSamples)
 	isSample := format.MemoizeByExt(format.IsMediaFile)
 	for i, f := range files {
 		if !isSample(f.Name) {
@@ -123,6 +123,19 @@ func newPathResolver(
 	}
 	l.keepsPaths = names[format.FileName] && l.columns[format.FileName].MediaType == nil
 	return l, nil
+}
+
+// skipOtherSplits adds to l.skipped the rows whose file_name begins with one of the sorted prefixes.
+func (l *pathResolver) skipOtherSplits(blocks []*metadataBlock, prefixes []string) {
+	for _, m := range blocks {
+		if i := slices.IndexFunc(m.columns, func(c format.Column) bool { return c.Name == format.FileName }); i >= 0 && prefixes != nil {
+			l.forEachPath(m, m.columns[i], func(row int, name string) {
+				name = CleanPath(name)
+				next, isEqual := slices.BinarySearch(prefixes, name)
+				l.skipped[metadataRow{m, row}] = isEqual || next > 0 && strings.HasPrefix(name, prefixes[next-1])
+			})
+		}
+	}
 }
 
 // findMediaColumns adds to l.columns the columns in which at least one path refers to an existing file. It returns the
@@ -199,7 +212,7 @@ func (l *pathResolver) skipRowsWithMissingFiles(
 			return err
 		}
 	}
-	l.skipped = skipped
+	maps.Copy(l.skipped, skipped)
 	if len(skippedAnyway) < len(skipped) {
 		format.NoteCorrection(ctx, "rows whose clip or mask is missing are now skipped")
 	}
@@ -217,6 +230,8 @@ func (l *pathResolver) missingFileError(m *metadataBlock, row int, name string) 
 	err := fmt.Errorf("cannot find %s %q relative to the metadata file", medium.Column, name)
 	if format.IsHEIC(name) {
 		err = fmt.Errorf("cannot read the image %q; %s, and update the metadata file", name, format.HEICAdvice)
+	} else if IsOutside(name) {
+		err = fmt.Errorf("%w; %s", err, OutsideAdvice)
 	} else if l.hasUndecodedNames {
 		err = fmt.Errorf("%w; some file names are not UTF-8, so %s", err, unzipWithEncodingAdvice)
 	}
@@ -227,10 +242,26 @@ func (l *pathResolver) missingFileError(m *metadataBlock, row int, name string) 
 func (l *pathResolver) lookup(m *metadataBlock, name string) (index int, ok bool) {
 	dir, _ := path.Split(m.file.Name)
 	if index, ok = l.indexByName[dir+path.Clean(name)]; !ok {
-		index, ok = l.indexByName[norm.NFC.String(dir+path.Clean(strings.ReplaceAll(name, `\`, "/")))]
+		index, ok = l.indexByName[norm.NFC.String(dir)+CleanPath(name)]
 	}
 	return index, ok
 }
+
+// CleanPath returns the canonical spelling of a path in a metadata file.
+func CleanPath(name string) string {
+	return norm.NFC.String(path.Clean(strings.ReplaceAll(name, `\`, "/")))
+}
+
+// IsOutside reports whether a path in a metadata file refers to a media file that is not below the metadata file's directory.
+func IsOutside(name string) bool {
+	return outsidePath().MatchString(CleanPath(name)) && format.IsMediaFile(name)
+}
+
+var outsidePath = lazy.Regexp(`^(\.\.|~|[A-Za-z]:)?/`)
+
+// OutsideAdvice says how to read the files for which IsOutside returns true.
+const OutsideAdvice = "paths in file_name must not be absolute or begin with ../, so add a symbolic link to the files' directory " +
+	"beside the metadata file and list the paths through that link, or open the metadata file itself and load the files in a transform"
 
 // useReferences marks the columns with one path per row to store file references instead of copied contents. Files
 // inside lists and records are still copied.

@@ -28,8 +28,14 @@ func metadataFormats() map[string]*format.Format {
 
 func isMetadata(name string) bool {
 	return (strings.HasSuffix(name, ".csv") || strings.HasSuffix(name, ".jsonl") || strings.HasSuffix(name, ".parquet")) &&
-		metadataFormats()[path.Base(name)] != nil
+		MetadataFormat(name) != nil
 }
+
+// MetadataFiles returns the metadata files among files.
+func MetadataFiles(files []source.File) []source.File { return format.FilterByName(files, isMetadata) }
+
+// MetadataFormat returns the format of the named metadata file, or nil for any other file.
+func MetadataFormat(name string) *format.Format { return metadataFormats()[path.Base(name)] }
 
 // metadataBlock holds consecutive decoded rows of a metadata file.
 type metadataBlock struct {
@@ -50,15 +56,18 @@ func (d *folder) openWithMetadata(ctx context.Context, tables []source.File) ([]
 		return nil, err
 	}
 	all := slices.Concat(blocks...)
-	resolver, err := newPathResolver(ctx, d.Files, all, d.Required, d.Choice.TrustsIndex, d.Mode.Skip)
+	resolver, err := newPathResolver(ctx, d.Set, all)
 	if err != nil {
 		return nil, err
 	}
 	if len(resolver.columns) == 0 && len(all) > 0 {
-		table := metadataFormats()[path.Base(tables[0].Name)]
-		if d.zipEntries != nil || path.Ext(tables[0].Name) != ".parquet" && len(format.FilterByName(d.Files, format.IsCommonImage)) > 0 {
-			return nil, fmt.Errorf("metadata file %s has no usable column of file paths; "+
-				"list the data files in a file_name column, with paths relative to the metadata file", tables[0].Name)
+		table := MetadataFormat(tables[0].Name)
+		hidesClips := len(samplesOf(d.Files)) > 1 && d.Choice.Check(format.Doubt{}) != nil
+		hidesSamples := hidesClips || len(format.FilterByName(d.Files, format.IsCommonImage)) > 0
+		if d.zipEntries != nil || path.Ext(tables[0].Name) != ".parquet" && hidesSamples {
+			return nil, fmt.Errorf("metadata file %s has no usable column of file paths; list the %s files in a file_name column, "+
+				"with paths relative to the metadata file, or open that file alone",
+				tables[0].Name, cmp.Or(format.MainMediaType(d.Files), format.ImageMedia).Column)
 		}
 		warnAboutUnreadFiles(ctx, d.Files, tables, "the metadata file "+tables[0].Name+" has no usable column of file paths; "+
 			"list the files to read in a file_name column, and check that they all exist")
@@ -151,7 +160,7 @@ func (d *folder) readMetadata(ctx context.Context, f source.File) (blocks []*met
 			return nil, err
 		}
 	}
-	parts, err := metadataFormats()[path.Base(f.Name)].Open(ctx, set)
+	parts, err := MetadataFormat(f.Name).Open(ctx, set)
 	rows := 0
 	for len(parts) > 0 && err == nil {
 		before, first := len(blocks), rows
