@@ -63,7 +63,9 @@ func (s *search) searchMembers(ctx context.Context, d *Found, splits splitFiles,
 	if !isDefault {
 		d.Members, d.Classes = members, classes
 	}
-	if !hasSameRows || d.OtherSamples != nil {
+	if d.OtherSamples != nil {
+		format.NoteCorrectionAfterV13(ctx, sharedMetadataCorrection)
+	} else if !hasSameRows {
 		format.NoteCorrection(ctx, "a zip archive now has the same files, splits and class numbers as its unpacked directory")
 	}
 	return err

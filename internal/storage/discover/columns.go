@@ -76,6 +76,8 @@ func (s *search) doubtOutsidePaths(ctx context.Context, d *Found) {
 	}
 }
 
+const sharedMetadataCorrection = "a split now gets its rows from the metadata file that lists its samples"
+
 // addSharedMetadata returns the selected samples with the metadata files that list some of them, if those belong to no
 // split. It then also sets d.OtherSamples. config contains the files of all splits.
 func (s *search) addSharedMetadata(ctx context.Context, d *Found, selected, config []source.File, splits splitFiles) []source.File {
@@ -103,6 +105,6 @@ func (s *search) addSharedMetadata(ctx context.Context, d *Found, selected, conf
 		return selected
 	}
 	d.OtherSamples = slices.Compact(slices.Sorted(slices.Values(d.OtherSamples)))
-	format.NoteCorrection(ctx, "a split now gets its rows from the metadata file that lists its samples")
+	format.NoteCorrectionAfterV13(ctx, sharedMetadataCorrection)
 	return source.Sorted(slices.Concat(selected, added, format.FilterByName(unassigned, format.IsMediaFile))) // the latter may be masks
 }

@@ -81,8 +81,8 @@ func (s *search) doubtHiddenMedia(ctx context.Context, f *format.Format, read, s
 	}
 	s.doubt(format.Doubt{
 		Cause: fmt.Sprintf("%s: the rows would come from the table %s, and would lack the %s files", s.path, read[0].Name, format.MainMediaType(clips).Column),
-		Advice: fmt.Sprintf("to read those files, open '%s'; to read them with the table's columns, replace the table with %smetadata.csv, "+
-			"which must list their relative paths in the column file_name", format.GlobPattern(clips), s.base),
+		Advice: fmt.Sprintf("to read those files, open %s; to read them with the table's columns, replace the table with %smetadata.csv, "+
+			"which must list their relative paths in the column file_name", format.SuggestByExt(clips, selected), s.base),
 		Files: namesOf(clips), AreOmitted: true,
 	})
 }

@@ -98,12 +98,12 @@ func (s *search) describeCopy(c *suspect, example filePair, isWhole bool, suspec
 		doubt.Advice += ", and any other copies"
 	}
 	if pattern := patternWithoutCopies(files, suspects); pattern != "" && s.isDir { // it could match more than the user's pattern
-		doubt.Advice = fmt.Sprintf("open '%s' instead, or keep only one copy of each file", pattern)
+		doubt.Advice = fmt.Sprintf("open %s instead, or keep only one copy of each file", pattern)
 	}
 	return doubt
 }
 
-// patternWithoutCopies returns a glob pattern that selects files by their extension, so that it omits one file of each
+// patternWithoutCopies returns a quoted pattern that selects files by their extension, so that it omits one file of each
 // suspected pair, and no other file. It returns "" if there is no such pattern.
 func patternWithoutCopies(files []source.File, suspects []*suspect) string {
 	byExt := map[string][]source.File{}
@@ -125,7 +125,7 @@ func patternWithoutCopies(files []source.File, suspects []*suspect) string {
 			}
 		}
 		if ext != "" && !keepsBoth && len(byExt[ext])+len(omitted) == len(files) {
-			return format.GlobPattern(byExt[ext])
+			return format.SuggestByExt(byExt[ext], files)
 		}
 	}
 	return ""

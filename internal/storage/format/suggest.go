@@ -4,8 +4,10 @@ package format
 
 import (
 	"fmt"
+	"maps"
 	"path"
 	"slices"
+	"strings"
 
 	"github.com/shardfeed/shardfeed/internal/storage/source"
 )
@@ -24,6 +26,20 @@ func TryPattern(pattern string, listing []source.File) (selected []source.File, 
 		return slices.ContainsFunc(matchers, func(matches func(string) bool) bool { return matches(name) })
 	})
 	return selected, fmt.Sprintf("'%s' (%d of the %d files)", pattern, len(selected), len(listing))
+}
+
+// SuggestByExt returns a pattern for the extensions of files, which are some of listing, as TryPattern quotes it.
+func SuggestByExt(files, listing []source.File) string {
+	exts := map[string]bool{}
+	for _, f := range files {
+		exts[strings.TrimPrefix(path.Ext(f.Name), ".")] = true
+	}
+	pattern := GlobPattern(files)
+	if len(exts) > 1 && !exts["gz"] && !exts["zst"] {
+		pattern = TrimExt(pattern) + ".{" + strings.Join(slices.Sorted(maps.Keys(exts)), ",") + "}"
+	}
+	_, quoted := TryPattern(pattern, listing)
+	return quoted
 }
 
 // IsSmallMinority reports whether a selection has so few of all files that it should not be suggested first.

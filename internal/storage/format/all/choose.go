@@ -75,7 +75,7 @@ func chooseBesideSubmissions(ctx context.Context, files []source.File, opts form
 	if !isTemplate && !slices.ContainsFunc(read, func(file source.File) bool { return splitname.HasAny(file.Below()) }) {
 		return nil, nil
 	} else if slices.Contains(Fallbacks(), f) {
-		format.NoteCorrection(ctx, "a sample submission is no longer read instead of the data")
+		format.NoteCorrectionAfterV13(ctx, "a sample submission is no longer read instead of the data")
 	}
 	return f, read
 }

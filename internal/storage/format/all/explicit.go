@@ -82,9 +82,8 @@ func dataInDirectories(ctx context.Context, files []source.File) ([]source.File,
 		return file.Size != 0 && !format.IsAuxiliary(file.Name) && !source.IsAuxiliary(path.Base(file.Name))
 	})
 	if examples := firstOfEachExt(data, 2); len(examples) > 1 {
-		_, pattern := format.TryPattern(format.GlobPattern(mostCommonExt(data)), data)
 		return nil, fault.Optionf("cannot tell which files Options.Format applies to, because %s and %s have different "+
-			"extensions; select the files with a pattern such as %s", examples[0].Name, examples[1].Name, pattern)
+			"extensions; select the files with a pattern such as %s", examples[0].Name, examples[1].Name, format.SuggestByExt(mostCommonExt(data), data))
 	}
 	return data, nil
 }

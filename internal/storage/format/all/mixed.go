@@ -3,7 +3,6 @@ package all
 import (
 	"context"
 	"fmt"
-	"maps"
 	"path"
 	"slices"
 	"strings"
@@ -88,16 +87,7 @@ func suggestPattern(ctx context.Context, all []source.File, f *format.Format, fi
 	if f.ImageFolder {
 		files = f.Select(ctx, all, files)
 	}
-	exts := map[string]bool{}
-	for _, file := range files {
-		exts[strings.TrimPrefix(path.Ext(file.Name), ".")] = true
-	}
-	pattern := format.GlobPattern(files)
-	if len(exts) > 1 && f.Folder {
-		pattern = format.TrimExt(pattern) + ".{" + strings.Join(slices.Sorted(maps.Keys(exts)), ",") + "}"
-	}
-	_, quoted := format.TryPattern(pattern, all)
-	return quoted
+	return format.SuggestByExt(files, all)
 }
 
 // hasMoreData reports whether the total size of the files in a exceeds that of b, ignoring metadata directories.
