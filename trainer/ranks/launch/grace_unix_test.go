@@ -48,8 +48,8 @@ func TestKillAfterGracePeriodIsReported(t *testing.T) {
 			s.readRankPIDs(2)
 			s.cancel(errors.New("enough"))
 			const want = "launch: the ranks were terminated: enough; killed ranks 0, 1, still running at the end of the grace period of 50ms; "
-			if got := s.waitForError().Error(); !strings.HasPrefix(got, want) || !strings.Contains(got, "increase --grace") {
-				t.Errorf("Run returned %q, want %q and advice about --grace", got, want)
+			if got := s.waitForError().Error(); !strings.HasPrefix(got, want) || !strings.HasSuffix(got, "increase Config.Grace") {
+				t.Errorf("Run returned %q, want %q and advice about Config.Grace", got, want)
 			}
 		})
 	}

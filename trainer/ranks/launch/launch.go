@@ -131,10 +131,10 @@ func (k forcedKill) String() string {
 	}
 	ranks := collective.FormatRanks(k.ranks)
 	if k.wasCutShort {
-		return fmt.Sprintf("; killed %s on request, before the grace period of %v (--grace) had ended", ranks, k.grace)
+		return fmt.Sprintf("; killed %s on request, before the grace period of %v (Config.Grace) had ended", ranks, k.grace)
 	}
 	return fmt.Sprintf("; killed %s, still running at the end of the grace period of %v; "+
-		"to allow more time, such as for saving a checkpoint, increase --grace (Config.Grace in Go)", ranks, k.grace)
+		"to allow more time, such as for saving a checkpoint, increase Config.Grace", ranks, k.grace)
 }
 
 // Failure describes how a rank ended.
