@@ -65,6 +65,7 @@ func (d *dataset) newReader(ctx context.Context, opts Options, types []format.Co
 	if cached || whole != nil { // like a completeTable, a fully cached table stays usable after ctx is canceled
 		ctx = context.WithoutCancel(ctx)
 	}
+	opts.Read.Shared = new(mapped.SharedSchema)
 	cfg := (&store{dataset: d, ctx: ctx, account: account, types: types, opts: opts.Read}).residencyConfig()
 	cfg.OverBudget = overBudget
 	cfg.AnyOrder = cached || d.meta.Counted

@@ -10,6 +10,7 @@ import (
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/base/fault"
+	"github.com/shardfeed/shardfeed/internal/base/share"
 	"github.com/shardfeed/shardfeed/internal/rows/traits"
 	"github.com/shardfeed/shardfeed/internal/value"
 )
@@ -139,6 +140,17 @@ func (f *File) ReleaseSchema() {
 	f.oneLength = nil
 	f.tensors = nil
 	f.rawSchema = nil
+}
+
+// SharedFields holds the parsed schema that [File.ShareFields] has seen last.
+type SharedFields struct {
+	fields    share.Last[[]field]
+	topFields share.Last[[]topField]
+}
+
+// ShareFields makes f use the parsed schema in s if it equals its own. SetTrees must not be called afterwards.
+func (f *File) ShareFields(s *SharedFields) {
+	f.fields, f.topFields = s.fields.Share(f.fields), s.topFields.Share(f.topFields)
 }
 
 // partialColumn accumulates the description of a column while the schema parser descends through its nested types.

@@ -37,6 +37,8 @@ type Options struct {
 	// InSparse indicates that the table is a subtable of a Sparse table. It then maps all of its shards, because its
 	// owner enforces the mapping limit.
 	InSparse bool
+	// Shared, if not nil, lets tables with equal schemas use one copy of them.
+	Shared *SharedSchema
 	// Archive indicates that each row is a sample from a tar archive, in which a null represents a missing file. If
 	// SkipBad is also set, Open accepts incomplete rows, and they fail when they are read.
 	Archive, SkipBad bool
@@ -140,6 +142,9 @@ func (t *Table) openShards(ctx context.Context, files Files) error {
 	}
 	if t.opts.Warn != nil && len(t.shards) > 0 {
 		t.opts.Warn(append(t.collectWarnings(t.shards[0].File), t.blobfuseWarnings(ctx)...))
+	}
+	if t.opts.Shared != nil && len(t.shards) > 0 {
+		t.shareSchema(t.opts.Shared)
 	}
 	if t.space == nil {
 		return nil

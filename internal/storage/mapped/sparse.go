@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/base/share"
 	"github.com/shardfeed/shardfeed/internal/storage/ipcfile"
 	"github.com/shardfeed/shardfeed/internal/storage/schema"
 )
@@ -12,6 +13,19 @@ import (
 type Subtable struct {
 	First, End int
 	Table      *Table // nil if it isn't loaded
+}
+
+// SharedSchema holds the schema of the subtable that was opened last. For a small file with many columns, the schema
+// and the plan for copying its columns take far more memory than the rows. The zero value is ready to use.
+type SharedSchema struct {
+	file  ipcfile.SharedFields
+	table share.Last[tableSchema]
+}
+
+// shareSchema makes t use the schema in s if it equals its own. All shards must have been added.
+func (t *Table) shareSchema(s *SharedSchema) {
+	t.shards[0].ShareFields(&s.file)
+	t.tableSchema = s.table.Share(t.tableSchema)
 }
 
 // Subtables divides a table into consecutive row ranges.

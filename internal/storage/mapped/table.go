@@ -20,21 +20,11 @@ type Table struct {
 	// value is then encoded as absent.
 	Absent func(column string, row int) bool
 
-	opts       Options
-	fields     []batch.Field
-	columnInfo []schema.Column
-	nulls      []int // null count of each batch column, if opts.Nulls is set
-	sizes      []int // bytes per row or list item for each batch column; see schema.Sizes
-	hasRagged  bool  // whether any column has variable-length rows
-	lists      []schema.List
-	shards     []shard
-	rows       int
-
-	columns       []ipcfile.Column  // the stored columns that are read; see selectColumns
-	members       [][]int           // for each batch column, the indexes of its sources in columns
-	fills         []schema.NullFill // null replacement for each entry of columns, except the packed rows
-	directColumns []int             // the batch columns that are copied one at a time
-	gather        gatherPlan        // the plan for copying the remaining batch columns
+	opts Options
+	tableSchema
+	nulls  []int // null count of each batch column, if opts.Nulls is set
+	shards []shard
+	rows   int
 
 	decodedSelection schema.Selection // see DecodedSelection
 	isDecoded        []bool           // one entry per column of a Joined table; nil if no column needs decoding
@@ -65,6 +55,22 @@ type Table struct {
 
 	mu     sync.RWMutex // read-locked by Read
 	closed bool
+}
+
+// tableSchema describes the columns of a table, and how to copy them. It is never modified once the table is open, so
+// that tables can share it.
+type tableSchema struct {
+	fields     []batch.Field
+	columnInfo []schema.Column
+	sizes      []int // bytes per row or list item for each batch column; see schema.Sizes
+	hasRagged  bool  // whether any column has variable-length rows
+	lists      []schema.List
+
+	columns       []ipcfile.Column  // the stored columns that are read; see selectColumns
+	members       [][]int           // for each batch column, the indexes of its sources in columns
+	fills         []schema.NullFill // null replacement for each entry of columns, except the packed rows
+	directColumns []int             // the batch columns that are copied one at a time
+	gather        gatherPlan        // the plan for copying the remaining batch columns
 }
 
 type shard struct {
