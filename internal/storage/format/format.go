@@ -2,6 +2,7 @@ package format
 
 import (
 	"context"
+	"slices"
 
 	"github.com/shardfeed/shardfeed/internal/storage/source"
 )
@@ -101,7 +102,7 @@ type Format struct {
 
 	// Footers indicates that Open uses EachFile, and reads the row count and schema from each file's metadata. The
 	// cache saves both. A part's name must begin with its file's name, and all parts of a file must have the same
-	// columns.
+	// columns. See [FooterParser].
 	Footers bool
 
 	// Uncounted indicates that a file must be read completely to count its rows, and that each file is a group.
@@ -186,6 +187,9 @@ func (f *Format) Parts(ctx context.Context, set *Set) ([]Part, error) {
 	}
 	for i, p := range parts {
 		parts[i] = set.Units.Part(set.Hashes.Part(set.Widenings.Part(p.wrapReadErrors())))
+		if f.Footers {
+			parts[i].Columns = finalColumns.Share(slices.Clip(parts[i].Columns))
+		}
 	}
 	return parts, nil
 }

@@ -3,7 +3,8 @@
 //
 // Opening a file reads its footer (footer.go), and creates one part per row group. Reading a part fetches only the
 // byte ranges of the columns in format.Wanted (file.openColumnChunks), and decodes them about 1 MiB at a time
-// (file.go, pages.go, rows.go).
+// (file.go, pages.go, rows.go). If many files are open, the older ones drop their footers, and parse them again when
+// they are read (format.FooterParser).
 //
 // # From pages to rows
 //

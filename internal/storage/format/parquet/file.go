@@ -66,6 +66,15 @@ func (f *file) restoreTimeZones(w ipcfile.Whole) {
 	f.schema = arrow.NewSchema(fields, &metadata)
 }
 
+// parsedSize estimates the memory in bytes that f and its parts take.
+func (f *file) parsedSize() (n int) {
+	const perColumn, perColumnChunk = 5 << 10, 1 << 10
+	for _, pair := range f.meta.KeyValueMetadata {
+		n += 2 * len(pair.Value)
+	}
+	return n + len(f.leaves)*(perColumn+perColumnChunk*len(f.meta.RowGroups))
+}
+
 // numRows returns the number of rows in a row group.
 func (f *file) numRows(group int) int { return int(f.meta.RowGroups[group].NumRows) }
 

@@ -36,14 +36,21 @@ var Format = &format.Format{
 }
 
 func openAll(ctx context.Context, set *format.Set) ([]format.Part, error) {
-	return format.EachFile(open)(ctx, set)
+	return format.EachFile(format.FooterParser(parse).Open)(ctx, set)
 }
 
-func open(ctx context.Context, in *format.File, set *format.Set) ([]format.Part, error) {
+// parse is the format.FooterParser for Parquet files.
+func parse(ctx context.Context, in *format.File, set *format.Set) (parts []format.Part, size int, err error) {
 	footer, plain, err := readFooter(ctx, in)
 	if err != nil {
-		return nil, err
+		return nil, 0, err
 	}
+	parts, err = newParts(ctx, in, set, footer, plain)
+	return parts, footer.parsedSize(), err
+}
+
+// newParts returns a part for each row group of a file. The parts retain footer. For plain, see readFooter.
+func newParts(ctx context.Context, in *format.File, set *format.Set, footer *file, plain bool) ([]format.Part, error) {
 	if len(footer.fields) == 0 && footer.meta.NumRows == 0 { // pandas writes such a file for an empty DataFrame
 		return nil, nil
 	} else if len(footer.fields) == 0 {
