@@ -1,6 +1,10 @@
 package batch
 
-import "sync"
+import (
+	"sync"
+
+	"github.com/shardfeed/shardfeed/internal/platform/memory"
+)
 
 // Allocator provides the memory for batches. Each batch uses one contiguous buffer, called a slab.
 // Get never waits for a slab to be returned: it allocates a new one or fails. [Heap] and pinned.Pool
@@ -13,6 +17,7 @@ type Allocator interface {
 // Heap allocates slabs on the Go heap. It reuses them, because clearing a new
 // slab takes longer than filling it. In a program built with -race, it
 // overwrites each released slab, so that tests notice values that were kept too long.
+// On Linux, it returns an error for a large slab that would exceed the memory limit.
 var Heap Allocator = heap{}
 
 type heap struct{}
@@ -25,10 +30,13 @@ func (heap) Get(n int) ([]byte, error) {
 		return (*slab)[:n], nil
 	}
 	// Allocate Align extra bytes, and start the slab at the first aligned address.
-	memory := make([]byte, n+Align)
-	start := (Align - address(memory)%Align) % Align
+	slab, err := memory.Grow([]byte(nil), n+Align)
+	if err != nil {
+		return nil, err
+	}
+	start := (Align - address(slab[:1])%Align) % Align
 	end := start + uintptr(n)
-	return memory[start:end:end], nil
+	return slab[start:end:end], nil
 }
 
 func (heap) Put(slab []byte) {

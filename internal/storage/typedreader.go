@@ -168,7 +168,9 @@ func (r *TypedReader) Read(ctx context.Context, step batch.Step, use func(typed.
 				if nulls != nil {
 					p.Null, p.NullValues = nulls[key.column].Rows, nulls[key.column].Values
 				}
-				rows.Columns[i] = key.flatColumn(p)
+				if rows.Columns[i], err = key.flatColumn(p); err != nil {
+					return err
+				}
 			}
 		}
 	}
@@ -180,7 +182,10 @@ func (r *TypedReader) Read(ctx context.Context, step batch.Step, use func(typed.
 		defer b.Release()
 		for i := range r.keys {
 			if key := &r.keys[i]; key.isWhole {
-				p := typed.Whole(b.Layout.At(b.Slab, key.column), value.Changes{}, &key.declared)
+				p, err := typed.Whole(b.Layout.At(b.Slab, key.column), value.Changes{}, &key.declared)
+				if err != nil {
+					return err
+				}
 				rows.Columns[i] = typed.Column{Name: key.declared.Name, Pieces: []typed.Piece{p}, Mixed: true}
 			}
 		}
@@ -190,7 +195,7 @@ func (r *TypedReader) Read(ctx context.Context, step batch.Step, use func(typed.
 
 // flatColumn wraps p, the values of this field from an ordinary flattened batch, in a typed.Column. JSON text is
 // parsed into encoded values.
-func (k *typedKey) flatColumn(p typed.Piece) typed.Column {
+func (k *typedKey) flatColumn(p typed.Piece) (_ typed.Column, err error) {
 	p.Origin.Declared = &k.declared
 	if k.isClassImage && p.Kind == "image" {
 		p.Kind = "photo"
@@ -199,9 +204,10 @@ func (k *typedKey) flatColumn(p typed.Piece) typed.Column {
 	if p.Kind == "json" {
 		var scratch value.Buffer
 		texts := typed.Values(p.Rows, func(to *value.Buffer, row int) { *to = append(*to, c.Value(row, &scratch)...) })
-		c.Pieces = []typed.Piece{typed.Whole(texts.Column, value.Changes{}, &k.declared)}
+		texts.Name = p.Name
+		c.Pieces[0], err = typed.Whole(texts.Column, value.Changes{}, &k.declared)
 	}
-	return c
+	return c, err
 }
 
 // Close closes any table that the reader itself has opened.

@@ -16,6 +16,34 @@ func (b *Buffer) Parse(text []byte) error {
 	return p.parseDocument()
 }
 
+// ParseCapacity returns the capacity to allocate before [Buffer.Parse] appends the value of text. For a large text, it
+// counts the values, which can take seven times its length. Growing the buffer in steps would leave several copies behind.
+func ParseCapacity(text []byte) (size int) {
+	if len(text) < 1<<20 {
+		return 2 * len(text)
+	}
+	const numberSize = headerSize + 1 + 8
+	isInString, isInLiteral := false, false
+	for i := 0; i < len(text); i++ {
+		c, wasInLiteral := text[i], isInLiteral
+		isInLiteral = false
+		switch {
+		case isInString:
+			size, isInString = size+1, c != '"'
+			if c == '\\' {
+				i++
+			}
+		case c == '"' || c == '[' || c == '{':
+			size, isInString = size+headerSize, c == '"'
+		case c > ' ' && c != ',' && c != ':' && c != ']' && c != '}':
+			if isInLiteral = true; !wasInLiteral {
+				size += numberSize
+			}
+		}
+	}
+	return size
+}
+
 // parseDocument parses the entire input, which must contain exactly one JSON value.
 func (p *parser) parseDocument() error {
 	size := len(p.text)

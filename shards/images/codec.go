@@ -17,6 +17,8 @@ type codec struct {
 	line      []uint64 // the packed YCbCr pixels of one line
 	pix       []byte   // the output buffer for libjpeg-turbo and libwebp
 	unrotated []byte   // the resized image, before the EXIF orientation is applied
+
+	reserved [noBuffers + 1]int // the largest size that withMemory has allowed for each bufferSet
 }
 
 var codecPool = sync.Pool{New: func() any { return new(codec) }}
@@ -34,8 +36,7 @@ func (c *codec) decode(dst []byte, s source, region image.Rectangle, out target)
 		return err
 	}
 	if deep := newPixelReader16(m); deep != nil && out.typ.Size() > 1 {
-		resize16(dst, deep, s, region, out)
-		return nil
+		return resize16(dst, deep, s, region, out)
 	}
 	if err := s.fitIn8Bits(m); err != nil {
 		return err
@@ -63,8 +64,13 @@ func (c *codec) decodePixels(s source, needed image.Rectangle, downscale int, ne
 	if s.strict && (downscale > 1 || !s.isPillowCompatible()) {
 		return nil, nil, 1, s.wrapStrictError(errIncompatibleFile)
 	}
-	if s.format == jpegFormat && c.decodeFastJPEG(s.file, needed, downscale, s.strict) {
-		return nil, c.readFastJPEGLine, downscale, nil
+	if s.format == jpegFormat && hasFastJPEG() {
+		buffers, size := s.fastJPEGBytes(needed, downscale)
+		isDecoded := false
+		err := c.withMemory(s, buffers, size, func() { isDecoded = c.decodeFastJPEG(s.file, needed, downscale, s.strict) })
+		if isDecoded || err != nil {
+			return nil, c.readFastJPEGLine, downscale, err
+		}
 	}
 	if s.turbo != nil {
 		read, err = c.decodeTurbo(s, downscale)
@@ -72,9 +78,12 @@ func (c *codec) decodePixels(s source, needed image.Rectangle, downscale int, ne
 	}
 	switch s.format {
 	case pngFormat:
-		m = c.decodeFastPNG(s.file, needed)
+		err = c.withMemory(s, pngBuffers, s.fastPNGBytes(), func() { m = c.decodeFastPNG(s.file, needed) })
 	case webpFormat:
-		m = c.decodeWithLibwebp(s, needed, needAlpha)
+		err = c.withMemory(s, libraryBuffers, s.libwebpBytes(), func() { m = c.decodeWithLibwebp(s, needed, needAlpha) })
+	}
+	if err != nil {
+		return nil, nil, 1, err
 	}
 	if m != nil {
 		read, err = c.lines(m)
@@ -85,7 +94,10 @@ func (c *codec) decodePixels(s source, needed image.Rectangle, downscale int, ne
 	if s.strict && (s.format == jpegFormat || s.format == webpFormat) {
 		return nil, nil, 1, s.wrapStrictError(errNeedsLibrary)
 	}
-	if m, err = s.format.decode(s.file); err != nil {
+	if err := c.withMemory(s, noBuffers, s.decodedBytes(), func() { m, err = s.format.decode(s.file) }); err != nil {
+		return nil, nil, 1, err
+	}
+	if err != nil {
 		return nil, nil, 1, s.wrapStrictError(err)
 	}
 	if read, err = c.lines(m); err == nil && needAlpha && s.format == webpFormat {

@@ -4,6 +4,8 @@ import (
 	"encoding/binary"
 	"image"
 	"math"
+
+	"github.com/shardfeed/shardfeed/internal/platform/memory"
 )
 
 // A pixelReader16 returns the 16-bit red, green, blue and alpha values of the pixel at a point.
@@ -45,11 +47,17 @@ func newPixelReader16(m image.Image) pixelReader16 {
 
 // resize16 resizes a region of a 16-bit image without reducing its bit depth, and writes the result to dst. It also
 // applies the EXIF orientation of s. Like Pillow, it rounds after each of the two resize passes.
-func resize16(dst []byte, read pixelReader16, s source, region image.Rectangle, out target) {
+func resize16(dst []byte, read pixelReader16, s source, region image.Rectangle, out target) error {
 	const white = math.MaxUint16
 	horizontal, vertical := out.filters(region, 1)
 	used, channels, blend := out.sourceRegion(region, 1), out.mode.channels(), out.needsPremultiply(region)
 	// Transpose the image, so that both passes compute weighted sums of whole lines.
+	values := channels * (used.Dx()*used.Dy() + 2*out.width*used.Dy() + out.width*out.height) // in all passes
+	done, err := memory.Reserve(2*int64(values), 0)
+	if err != nil {
+		return s.wrapMemoryError(err)
+	}
+	defer done()
 	columns := make([]uint16, 0, used.Dx()*used.Dy()*channels)
 	for x := used.Min.X; x < used.Max.X; x++ {
 		for y := used.Min.Y; y < used.Max.Y; y++ {
@@ -85,6 +93,7 @@ func resize16(dst []byte, read pixelReader16, s source, region image.Rectangle, 
 			putValue(dst, at, float32(float32(v)*factor)+addend, out.typ)
 		}
 	}
+	return nil
 }
 
 // resampleLines16 resizes a 16-bit image vertically with filter f, and returns the output lines. Each line contains

@@ -3,6 +3,7 @@ package images
 import (
 	"image"
 
+	"github.com/shardfeed/shardfeed/internal/platform/memory"
 	"github.com/shardfeed/shardfeed/shards/images/internal/pixels"
 )
 
@@ -18,12 +19,18 @@ func (c *codec) decodeResized(dst *pixels.Image, s source, r pixels.Resizing) er
 	if err != nil {
 		return err
 	}
+	if err := dst.Reserve(r.Window.Size()); err != nil {
+		return s.wrapMemoryError(err)
+	}
 	if s.orientation <= 1 {
 		c.resizeLines(dst, read, r)
 		return nil
 	}
 	stride := 4 * used.Dx()
-	c.sourceCopy = ensureLen(c.sourceCopy, stride*used.Dy())
+	if c.sourceCopy, err = memory.Grow(c.sourceCopy[:0], stride*used.Dy()); err != nil {
+		return s.wrapMemoryError(err)
+	}
+	c.sourceCopy = c.sourceCopy[:stride*used.Dy()]
 	for y := range used.Dy() {
 		line := c.sourceCopy[y*stride:][:stride]
 		copy(line, read(line, used.Min.X, used.Min.Y+y))

@@ -73,7 +73,7 @@ func openGIF(file []byte) (f gifFrame, err error) {
 
 func gifHeader(file []byte) (image.Config, error) {
 	f, err := openGIF(file)
-	return image.Config{Width: f.canvasSize.X, Height: f.canvasSize.Y}, err
+	return image.Config{Width: f.canvasSize.X, Height: f.canvasSize.Y, ColorModel: color.Palette{}}, err
 }
 
 func decodeGIF(file []byte) (image.Image, error) {

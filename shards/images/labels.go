@@ -9,6 +9,7 @@ import (
 	"slices"
 
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/platform/memory"
 )
 
 // nearestIndices returns the source column for each output column, and the source line for each output line, for a
@@ -62,7 +63,10 @@ func (c *codec) newLabelReader(s source) (func(image.Point) int64, error) {
 	}
 	// Check every pixel, so that whether a color mask is rejected does not depend on the crop.
 	deep, buffer := newPixelReader16(m), make([]byte, 4*s.size.X)
-	values := make([]uint16, 0, s.size.X*s.size.Y)
+	values, err := memory.Grow([]uint16(nil), s.size.X*s.size.Y)
+	if err != nil {
+		return nil, s.wrapMemoryError(err)
+	}
 	for y := range s.size.Y {
 		line := read(buffer, 0, y)
 		for x := range s.size.X {

@@ -39,6 +39,7 @@ func (c *codec) decodeFastPNG(file []byte, needed image.Rectangle) image.Image {
 const (
 	pngDepth     = 24
 	pngColorType = 25
+	pngInterlace = 28
 )
 
 func pngIsRGB(file []byte) bool { return len(file) > pngColorType && file[pngColorType] == fastpng.RGB }

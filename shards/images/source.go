@@ -15,8 +15,9 @@ type source struct {
 	file        []byte
 	size        image.Point // the width and height in pixels, before the EXIF orientation is applied
 	orientation orientation
-	isCMYK      bool   // whether the file is a CMYK JPEG
-	turbo       *turbo // libjpeg-turbo; nil if it is unavailable or the file is not a JPEG
+	colorModel  color.Model // nil if the header doesn't specify it
+	isCMYK      bool        // whether the file is a CMYK JPEG
+	turbo       *turbo      // libjpeg-turbo; nil if it is unavailable or the file is not a JPEG
 	// strict makes decoding fail with ErrNotAsPillow unless Pillow is certain to decode the file to the same pixels.
 	strict bool
 }
@@ -40,7 +41,7 @@ func openSource(file []byte) (s source, err error) {
 		}
 	}
 	c, err := s.header(file)
-	s.size = image.Pt(c.Width, c.Height)
+	s.size, s.colorModel = image.Pt(c.Width, c.Height), c.ColorModel
 	s.isCMYK = s.format == jpegFormat && c.ColorModel == color.CMYKModel
 	return s, err
 }

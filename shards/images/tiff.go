@@ -49,6 +49,17 @@ func tiffTag(file []byte, tag uint16) uint16 {
 	return 0
 }
 
+// tiffBlocks returns the number of strips or tiles in a TIFF file, which is at least 1.
+func tiffBlocks(file []byte) int {
+	order, entries, _ := tiffDirectory(file)
+	for entry := range slices.Chunk(entries, tiffEntrySize) {
+		if tag := order.Uint16(entry); tag == tagStripOffsets || tag == tagTileOffsets {
+			return max(1, int(order.Uint32(entry[4:])))
+		}
+	}
+	return 1
+}
+
 // tiffEXIF returns the EXIF data of a TIFF file. This is the file itself, because EXIF uses the TIFF format.
 func tiffEXIF(file []byte) []byte { return file }
 
@@ -67,8 +78,10 @@ const (
 	tagCompression     = 259
 	tagPhotometric     = 262 // the color space
 	tagFillOrder       = 266
+	tagStripOffsets    = 273
 	tagSamplesPerPixel = 277
 	tagPlanes          = 284
+	tagTileOffsets     = 324
 )
 
 // maxCompressionRatios maps each supported TIFF compression scheme to its highest possible compression ratio. The

@@ -53,24 +53,34 @@ func (s source) downscaleFactor(region image.Rectangle, out target) int {
 func (c *codec) decodeTurbo(s source, downscale int) (lineReader, error) {
 	size := s.size.Add(image.Pt(downscale-1, downscale-1)).Div(downscale)
 	stride := 4 * size.X
-	c.pix = ensureLen(c.pix, stride*size.Y)
-	warned, err := s.turbo.decode(c.pix, s.file, size, s.isCMYK)
+	var pix []byte
+	var warned bool
+	var err error
+	if err := c.withMemory(s, libraryBuffers, stride*size.Y+s.coefficientBytes(), func() {
+		c.pix = ensureLen(c.pix, stride*size.Y)
+		pix = c.pix
+		warned, err = s.turbo.decode(pix, s.file, size, s.isCMYK)
+	}); err != nil {
+		return nil, err
+	}
 	if warned && s.strict {
 		return nil, ErrNotAsPillow
 	}
 	if warned {
 		// libjpeg-turbo only warns, whether the file has a few harmless stray bytes or half the image is missing. Use
 		// image/jpeg to tell these cases apart, because it fails only in the second.
-		_, err = readStandardJPEG(jpeg.Decode, s.file)
+		if err := c.withMemory(s, noBuffers, s.decodedBytes(), func() { _, err = readStandardJPEG(jpeg.Decode, s.file) }); err != nil {
+			return nil, err
+		}
 	}
 	if err != nil {
 		return nil, err
 	}
 	if !s.isCMYK {
-		return rgbaReader(c.pix, stride), nil
+		return rgbaReader(pix, stride), nil
 	}
 	return func(line []byte, x, y int) []byte {
-		pix := c.pix[y*stride+4*x:]
+		pix := pix[y*stride+4*x:]
 		for i := 0; i < len(line); i += 4 {
 			setCMYK(line[i:], pix[i], pix[i+1], pix[i+2], pix[i+3])
 		}

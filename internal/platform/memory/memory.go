@@ -8,9 +8,11 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"reflect"
 	"runtime"
 	"runtime/debug"
 	"runtime/metrics"
+	"slices"
 	"sync"
 	"syscall"
 )
@@ -60,26 +62,84 @@ func readHeap() heap {
 	return heap{used: int64(samples[0].Value.Uint64()) - idle, idle: idle}
 }
 
-// allocating is held from a check until its allocation, so that two goroutines don't count on the same free memory.
-var allocating sync.Mutex
+// promised counts the bytes that Reserve has granted and that may not be allocated yet, so that two goroutines don't
+// count on the same free memory.
+var promised = struct {
+	bytes int64
+	*sync.Cond
+}{Cond: sync.NewCond(new(sync.Mutex))}
 
 // Reserve returns an error unless size bytes can be allocated now, and the heap can hold peak bytes in total. peak
 // estimates the cost of the whole task, including the later copies of the allocation and what the task already holds.
 //
-// After a nil error, the caller must allocate without waiting for I/O, and then call done once.
+// After a nil error, the caller must allocate without waiting for I/O or reserving more, and then call done once.
+// Reserve waits for those calls only if the memory is too small for all reservations together.
 func Reserve(size, peak int64) (done func(), err error) {
 	if max(size, peak) < Large {
 		return func() {}, nil
 	}
-	allocating.Lock()
-	if compare(readLimits(readHeap()), size, peak) != nil {
-		runtime.GC()
-		if err := compare(readLimits(readHeap()), size, peak); err != nil {
-			allocating.Unlock()
+	promised.L.Lock()
+	defer promised.L.Unlock()
+	for collections := 0; ; {
+		err := compare(readLimits(readHeap()), size+promised.bytes, peak)
+		switch {
+		case err == nil:
+			promised.bytes += size
+			return func() { release(size) }, nil
+		case promised.bytes > 0:
+			promised.Wait()
+		case collections < 2: // the buffers in a sync.Pool survive one collection
+			runtime.GC()
+			collections++
+		default:
 			return nil, err
 		}
 	}
-	return allocating.Unlock, nil
+}
+
+func release(size int64) {
+	promised.L.Lock()
+	defer promised.L.Unlock()
+	promised.bytes -= size
+	promised.Broadcast()
+}
+
+// maxCopies is the most copies of a row that were measured on its way from a file to a shard or to Python.
+const maxCopies = 8
+
+// Grow is like slices.Grow, but returns s and an error if a [Large] allocation would not fit. Use it for the buffers
+// that hold a copy of a row. Each step of reading then fails only if its own copy doesn't fit.
+func Grow[S ~[]E, E any](s S, n int) (S, error) {
+	if n <= cap(s)-len(s) {
+		return s, nil
+	}
+	return reallocate(s, n)
+}
+
+func reallocate[S ~[]E, E any](s S, n int) (S, error) {
+	const slack = 1 << 20 // so that small values after a large one don't cause another copy
+	width := int(reflect.TypeFor[E]().Size())
+	if isSmall := (len(s)+n)*width < Large; isSmall && cap(s) == 0 {
+		return make(S, 0, n), nil // unlike slices.Grow, make doesn't touch new pages
+	} else if isSmall {
+		return slices.Grow(s, n), nil
+	}
+	capacity := max(len(s)+n+slack/width, cap(s)+cap(s)/4)
+	done, err := Reserve(int64(capacity*width), 0)
+	if err != nil {
+		return s, fmt.Errorf("%w, by up to %d MiB if later steps copy the data", err, maxCopies*capacity*width>>20)
+	}
+	defer done()
+	return append(make(S, 0, capacity), s...), nil
+}
+
+// Append is like append, but returns s and an error if [Grow] fails.
+func Append[S ~[]E, E any](s S, values ...E) (S, error) {
+	s, err := Grow(s, len(values))
+	if err != nil {
+		return s, err
+	}
+	return append(s, values...), nil
 }
 
 // Check is like [Reserve], for memory that other code allocates later.

@@ -8,6 +8,7 @@ import (
 	"reflect"
 
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/platform/memory"
 	"github.com/shardfeed/shardfeed/internal/storage/ipcfile"
 )
 
@@ -124,7 +125,7 @@ func (r *Rows) Set(name string, value any) error {
 	if r.pendingBytes > MaxBlockBytes {
 		return r.Err(fmt.Errorf("the row exceeds the size limit of %d bytes", MaxBlockBytes))
 	}
-	return r.Err(Mark(b.add(kind, field, data), ErrIrregular))
+	return r.Err(b.add(kind, field, data))
 }
 
 const (
@@ -251,7 +252,7 @@ func (b *Builder) AddNulls(n int) {
 }
 
 // add appends a non-null row with the given type and data, widening the column's type if necessary.
-func (b *Builder) add(kind ipcfile.Kind, field batch.Field, data []byte) error {
+func (b *Builder) add(kind ipcfile.Kind, field batch.Field, data []byte) (err error) {
 	if b.Kind == "" && b.Rows == 0 { // a fast path, because wide rows create many columns
 		b.Field = field
 		b.Kind = kind
@@ -267,7 +268,7 @@ func (b *Builder) add(kind ipcfile.Kind, field batch.Field, data []byte) error {
 		}
 		to, err := Merge(b.Column, value)
 		if err != nil {
-			return err
+			return Mark(err, ErrIrregular)
 		}
 		b.Column, data = b.As(to), value.As(to).Data
 		b.Data, b.spareData = append(b.spareData[:0], b.Data...), nil
@@ -275,11 +276,13 @@ func (b *Builder) add(kind ipcfile.Kind, field batch.Field, data []byte) error {
 			b.Offsets, b.spareOffsets = append(b.spareOffsets[:0], b.Offsets...), nil
 		}
 	}
+	if b.Data, err = memory.Append(b.Data, data...); err != nil {
+		return err
+	}
 	if b.Null != nil {
 		b.Null = append(b.Null, false)
 	}
 	b.Rows++
-	b.Data = append(b.Data, data...)
 	if b.Ragged() {
 		b.Offsets = append(b.Offsets, b.Offsets[len(b.Offsets)-1]+int32(len(data)/b.Item().RowBytes()))
 	}

@@ -13,6 +13,7 @@ import (
 	"github.com/shardfeed/shardfeed/internal/files/disk"
 	"github.com/shardfeed/shardfeed/internal/files/inflight"
 	"github.com/shardfeed/shardfeed/internal/files/mmap"
+	"github.com/shardfeed/shardfeed/internal/platform/memory"
 	"github.com/shardfeed/shardfeed/internal/storage/source"
 	"github.com/shardfeed/shardfeed/internal/value"
 )
@@ -174,7 +175,7 @@ func (s *File) Intact() bool {
 }
 
 // Guard calls f, which reads a mapped file. If f panics, because the file is
-// malformed or was truncated, Guard returns an error.
+// malformed, was truncated, or doesn't fit in memory, Guard returns an error.
 func Guard(f func() error) (err error) {
 	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true))
 	defer func() {
@@ -182,6 +183,8 @@ func Guard(f func() error) (err error) {
 			err = fmt.Errorf("malformed Arrow data: %v", p)
 			if _, ok := p.(interface{ Addr() uintptr }); ok {
 				err = errTruncated
+			} else if cause, ok := p.(error); ok && errors.Is(cause, memory.ErrInsufficient) {
+				err = cause
 			}
 		}
 	}()

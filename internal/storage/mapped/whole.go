@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/platform/memory"
 	"github.com/shardfeed/shardfeed/internal/storage/ipcfile"
 	"github.com/shardfeed/shardfeed/internal/storage/schema"
 	"github.com/shardfeed/shardfeed/internal/value"
@@ -94,7 +95,11 @@ func (r *batchReader) encodeWhole(flat, decoded *batch.Batch) (*batch.Batch, err
 			columns[i] = src
 			continue
 		}
-		values, offsets := make(value.Buffer, 0, len(src.Data)+16*src.Rows), make([]int32, src.Rows+1)
+		values, err := memory.Grow(value.Buffer(nil), len(src.Data)+16*src.Rows)
+		if err != nil {
+			return nil, fmt.Errorf("shards: cannot read column %q: %w", src.Name, err)
+		}
+		offsets := make([]int32, src.Rows+1)
 		for k, sample := range flat.Samples {
 			if err := r.locateSample(sample, &r.rowLocation); err != nil {
 				return nil, err

@@ -40,7 +40,9 @@ func (w *Writer) WriteBatch(b *batch.Batch) error {
 		return err
 	}
 	if b.Padded > 0 {
-		columns, nulls = w.sliceRows(columns, nulls, 0, b.Rows())
+		if columns, nulls, err = w.sliceRows(columns, nulls, 0, b.Rows()); err != nil {
+			return err
+		}
 	}
 	return w.Write(columns, nulls)
 }

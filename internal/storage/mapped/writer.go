@@ -14,6 +14,7 @@ import (
 	"github.com/shardfeed/shardfeed/internal/files/atomicdir"
 	"github.com/shardfeed/shardfeed/internal/files/disk"
 	"github.com/shardfeed/shardfeed/internal/files/slashpath"
+	"github.com/shardfeed/shardfeed/internal/platform/memory"
 	"github.com/shardfeed/shardfeed/internal/rows/traits"
 	"github.com/shardfeed/shardfeed/internal/storage/classfile"
 	"github.com/shardfeed/shardfeed/internal/storage/histogram"
@@ -133,7 +134,12 @@ func (w *Writer) WriteJoined(columns []batch.Column, null []ipcfile.Null, ends [
 	}
 	first := 0
 	for _, end := range ends {
-		if err := w.writeBlock(w.sliceRows(columns, null, first, end)); err != nil {
+		block, blockNulls, err := w.sliceRows(columns, null, first, end)
+		if err != nil {
+			w.err = err
+			return err
+		}
+		if err := w.writeBlock(block, blockNulls); err != nil {
 			return err
 		}
 		first = end
@@ -154,7 +160,7 @@ func sizeOf(columns []batch.Column) size {
 }
 
 // sliceRows returns a copy of rows [first, end) of columns, and the corresponding slices of the null masks.
-func (w *Writer) sliceRows(columns []batch.Column, null []ipcfile.Null, first, end int) ([]batch.Column, []ipcfile.Null) {
+func (w *Writer) sliceRows(columns []batch.Column, null []ipcfile.Null, first, end int) ([]batch.Column, []ipcfile.Null, error) {
 	sliced, slicedNulls := make([]batch.Column, len(columns)), make([]ipcfile.Null, len(columns))
 	for i := range columns {
 		c := &columns[i]
@@ -162,7 +168,9 @@ func (w *Writer) sliceRows(columns []batch.Column, null []ipcfile.Null, first, e
 		if c.Ragged() {
 			sliced[i].Offsets = []int32{0}
 		}
-		appendRows(&sliced[i], c, w.sizes[i], first, end-first)
+		if _, err := appendRows(&sliced[i], c, w.sizes[i], first, end-first); err != nil {
+			return nil, nil, err
+		}
 		if null != nil && null[i].Rows != nil {
 			slicedNulls[i].Rows = null[i].Rows[first:end]
 		}
@@ -170,7 +178,7 @@ func (w *Writer) sliceRows(columns []batch.Column, null []ipcfile.Null, first, e
 			slicedNulls[i].Values = null[i].Values[valuesBefore(c, first):valuesBefore(c, end)]
 		}
 	}
-	return sliced, slicedNulls
+	return sliced, slicedNulls, nil
 }
 
 // writeBlock appends the rows in columns, starting a new record batch or shard whenever a size limit is reached.
@@ -194,7 +202,12 @@ func (w *Writer) writeBlock(columns []batch.Column, null []ipcfile.Null) error {
 		}
 		added := size{rows: n}
 		for i := range columns {
-			added.bytes += appendRows(&w.pending[i], &columns[i], w.sizes[i], done, n)
+			bytes, err := appendRows(&w.pending[i], &columns[i], w.sizes[i], done, n)
+			if err != nil {
+				w.err = err
+				return err
+			}
+			added.bytes += bytes
 			if null != nil && null[i].Rows != nil {
 				rows := &w.pendingNulls[i].Rows
 				*rows = append(padMask(*rows, w.recordSize.rows), null[i].Rows[done:done+n]...)
@@ -359,7 +372,7 @@ func (w *Writer) setFields(fields []batch.Field) {
 
 // appendRows appends rows [first, first+n) of src to dst, and returns the number of bytes appended. size is the
 // number of bytes per row, or per list item in a variable-length column.
-func appendRows(dst, src *batch.Column, size, first, n int) int {
+func appendRows(dst, src *batch.Column, size, first, n int) (bytes int, err error) {
 	begin, end := first, first+n
 	if dst.Ragged() {
 		begin, end = int(src.Offsets[first]), int(src.Offsets[first+n])
@@ -368,8 +381,11 @@ func appendRows(dst, src *batch.Column, size, first, n int) int {
 		}
 	}
 	data := src.Data[begin*size : end*size]
-	dst.Rows, dst.Data = dst.Rows+n, append(dst.Data, data...)
-	return len(data)
+	dst.Rows += n
+	if dst.Data, err = memory.Append(dst.Data, data...); err != nil {
+		return 0, fmt.Errorf("shards: cannot write column %q: %w", src.Name, err)
+	}
+	return len(data), nil
 }
 
 // flush writes the pending record batch to the current shard.

@@ -12,9 +12,10 @@ import (
 	"github.com/apache/arrow/go/v15/arrow"
 	"github.com/apache/arrow/go/v15/arrow/array"
 	"github.com/apache/arrow/go/v15/arrow/bitutil"
-	"github.com/apache/arrow/go/v15/arrow/memory"
+	arrowmem "github.com/apache/arrow/go/v15/arrow/memory"
 
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/platform/memory"
 	"github.com/shardfeed/shardfeed/internal/value"
 	"github.com/shardfeed/shardfeed/internal/value/coltype"
 )
@@ -61,6 +62,14 @@ func (b *builder) reset() {
 	for _, child := range b.children {
 		child.reset()
 	}
+}
+
+// grow makes space for n more values with size bytes of data, or returns an error if they don't fit in memory.
+func (b *builder) grow(n, size int) (err error) {
+	if b.data, err = memory.Grow(b.data, size); err == nil {
+		b.null, err = memory.Grow(b.null, n)
+	}
+	return err
 }
 
 // finishValue records the null flag and end offset of the value whose data was just appended.
@@ -124,7 +133,7 @@ func (b *builder) add(v []byte) (err error) {
 	case b.field.Unit > 0:
 		b.addTime(body)
 	case b.offsets != nil || len(body) == b.field.Size && kind == coltype.Bytes:
-		b.data = append(b.data, body...)
+		b.data, err = memory.Append(b.data, body...)
 	default:
 		err = errTypeMismatch
 	}
@@ -170,6 +179,9 @@ func (b *builder) addItems(list []byte) error {
 // subarrays. t is the element type.
 func (b *builder) addArrays(t batch.Type, shape []int, data []byte) (err error) {
 	if len(shape) == 1 && (b.field.Kind == coltype.Number || b.field.Kind == coltype.Bool) {
+		if err := b.grow(shape[0], shape[0]*value.SizeOf(b.field.Number)); err != nil {
+			return err
+		}
 		b.data = value.AppendAs(b.data, b.field.Number, t, data)
 		b.null = append(b.null, make([]bool, shape[0])...)
 		return nil
@@ -218,12 +230,18 @@ func (b *builder) addImage(tag value.Tag, body []byte) error {
 	if tag == value.Named {
 		_, body, name, _ = value.Next(body)
 	}
+	if err := files.grow(1, len(body)); err != nil {
+		return err
+	}
 	files.data = append(files.data, body...)
 	return errors.Join(files.finishValue(len(body) == 0 && tag == value.Named), names.add(name))
 }
 
 func (b *builder) addNumber(tag value.Tag, body []byte) error {
 	_, text, _, _ := value.Next(body)
+	if err := b.grow(1, 8); err != nil {
+		return err
+	}
 	switch {
 	case tag == value.Number && len(body) > 1:
 		b.data = value.AppendAs(b.data, b.field.Number, batch.Type(body[0]), body[1:])
@@ -288,25 +306,25 @@ func (b *builder) addTime(body []byte) {
 func (b *builder) arrayData() arrow.ArrayData {
 	n := len(b.null)
 	if b.typ.ID() == arrow.NULL {
-		return array.NewData(b.typ, n, []*memory.Buffer{nil}, nil, n, 0)
+		return array.NewData(b.typ, n, []*arrowmem.Buffer{nil}, nil, n, 0)
 	}
-	buffers, nulls := []*memory.Buffer{nil}, 0
+	buffers, nulls := []*arrowmem.Buffer{nil}, 0
 	if slices.Contains(b.null, true) {
 		valid := bitmap(n, func(i int) bool { return !b.null[i] })
-		buffers[0] = memory.NewBufferBytes(valid)
+		buffers[0] = arrowmem.NewBufferBytes(valid)
 		nulls = n - bitutil.CountSetBits(valid, 0, n)
 	}
 	if b.offsets != nil {
-		buffers = append(buffers, memory.NewBufferBytes(arrow.Int32Traits.CastToBytes(b.offsets)))
+		buffers = append(buffers, arrowmem.NewBufferBytes(arrow.Int32Traits.CastToBytes(b.offsets)))
 	}
 	var children []arrow.ArrayData
 	for _, child := range b.children {
 		children = append(children, child.arrayData())
 	}
 	if b.typ.ID() == arrow.BOOL {
-		buffers = append(buffers, memory.NewBufferBytes(bitmap(n, func(i int) bool { return b.data[i] != 0 })))
+		buffers = append(buffers, arrowmem.NewBufferBytes(bitmap(n, func(i int) bool { return b.data[i] != 0 })))
 	} else if b.children == nil {
-		buffers = append(buffers, memory.NewBufferBytes(b.data))
+		buffers = append(buffers, arrowmem.NewBufferBytes(b.data))
 	}
 	return array.NewData(b.typ, n, buffers, children, nulls, 0)
 }

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/platform/memory"
 	"github.com/shardfeed/shardfeed/internal/storage/format"
 	"github.com/shardfeed/shardfeed/internal/storage/format/arrow"
 	"github.com/shardfeed/shardfeed/internal/storage/ipcfile"
@@ -55,8 +56,8 @@ func Values(rows int, add func(to *value.Buffer, row int)) Piece {
 }
 
 // Whole returns a piece for a batch column that was read with storage.Options.Whole. It parses JSON, unless the source
-// declares it as a type. declared may be nil.
-func Whole(c batch.Column, changes value.Changes, declared *coltype.Type) Piece {
+// declares it as a type. declared may be nil. It returns an error if the result doesn't fit in memory.
+func Whole(c batch.Column, changes value.Changes, declared *coltype.Type) (Piece, error) {
 	p := Piece{Column: c, Kind: "value", Origin: coltype.Origin{Declared: declared}}
 	isText := declared != nil && declared.Kind == coltype.JSON && !changes.Any()
 	isJSON := func(row int) bool { return !isText && value.Tag(p.rowData(row)[0]) == value.JSON }
@@ -65,12 +66,24 @@ func Whole(c batch.Column, changes value.Changes, declared *coltype.Type) Piece 
 		hasJSON = isJSON(row)
 	}
 	if !hasJSON && !changes.Any() {
-		return p
+		return p, nil
+	}
+	size := 0
+	for row := range c.Rows {
+		if _, text, _, _ := value.Next(p.rowData(row)); isJSON(row) {
+			size += value.ParseCapacity(text)
+		} else {
+			size += len(p.rowData(row))
+		}
+	}
+	buffer, err := memory.Grow(value.Buffer(nil), size)
+	if err != nil {
+		return p, fmt.Errorf("cannot parse the values of column %q: %w", c.Name, err)
 	}
 	parsed := Values(c.Rows, func(to *value.Buffer, row int) {
 		begin := len(*to)
 		if row == 0 {
-			*to = slices.Grow(*to, 2*len(c.Data))
+			*to = buffer
 		}
 		if changes.Any() {
 			changes.Apply(to, p.rowData(row), c.Name)
@@ -82,7 +95,7 @@ func Whole(c batch.Column, changes value.Changes, declared *coltype.Type) Piece 
 	if hasJSON {
 		parsed.Origin.Facts = coltype.FromJSON
 	}
-	return parsed
+	return parsed, nil
 }
 
 // FromArrow returns the rows of an Arrow stream that Python has written.
@@ -177,6 +190,23 @@ func (p *Piece) isDenseArray() bool {
 
 var tagByKind = map[string]value.Tag{"string": value.Text, "binary": value.Bytes, "image": value.Image, "photo": value.Photo, "json": value.JSON}
 
+// newScratch returns a buffer for the encoded value of any row of c, or an error if the largest one doesn't fit in memory.
+func (c *Column) newScratch() (value.Buffer, error) {
+	largest := 0
+	for i := range c.Pieces {
+		p := &c.Pieces[i]
+		for row := 0; row < p.Rows && len(p.Data) >= memory.Large && p.Kind != "value"; row++ {
+			_, n := p.elementRange(row)
+			largest = max(largest, n*p.Type.Size())
+		}
+	}
+	scratch, err := memory.Grow(value.Buffer(nil), largest)
+	if err != nil {
+		return nil, fmt.Errorf("cannot copy a value of %d bytes: %w", largest, err)
+	}
+	return scratch, nil
+}
+
 func (p *Piece) value(row int, scratch *value.Buffer) []byte {
 	*scratch = (*scratch)[:0]
 	switch {
@@ -266,6 +296,11 @@ func (c *Column) inferType(first, end int) (all coltype.Type, err error) {
 		end = 0
 	}
 	var scratch value.Buffer
+	if slices.ContainsFunc(c.Pieces, func(p Piece) bool { return !p.hasNumbers() }) { // see addRowType
+		if scratch, err = c.newScratch(); err != nil {
+			return all, err
+		}
+	}
 	last := Cell{-1, -1}
 	for row := first; row < end; row++ {
 		cell := c.Cell(row)

@@ -11,6 +11,7 @@ import (
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/files/slashpath"
+	"github.com/shardfeed/shardfeed/internal/platform/memory"
 	"github.com/shardfeed/shardfeed/internal/rows/traits"
 	arrowfile "github.com/shardfeed/shardfeed/internal/storage/format/arrow"
 	"github.com/shardfeed/shardfeed/internal/storage/ipcfile"
@@ -202,8 +203,14 @@ func (o *outputColumn) sliceRows(c batch.Column, f batch.Field, first, end int) 
 func (o *outputColumn) encodeRows(c *Column, first, end int) (batch.Column, []bool, error) {
 	o.values = o.values[:0]
 	o.offsets = append(o.offsets[:0], 0)
+	scratch, err := c.newScratch()
+	if err != nil {
+		return batch.Column{}, nil, err
+	}
 	for row := first; row < end; row++ {
-		o.values = append(o.values, c.Value(row, &o.scratch)...)
+		if o.values, err = memory.Append(o.values, c.Value(row, &scratch)...); err != nil {
+			return batch.Column{}, nil, err
+		}
 		o.offsets = append(o.offsets, int32(len(o.values)))
 	}
 	if len(o.values) > math.MaxInt32 {
@@ -216,7 +223,10 @@ func (o *outputColumn) encodeRows(c *Column, first, end int) (batch.Column, []bo
 // setRows replaces the builder's contents with rows [first, end) of c.
 func (b *builder) setRows(c *Column, first, end int) error {
 	b.reset()
-	var scratch value.Buffer
+	scratch, err := c.newScratch()
+	if err != nil {
+		return err
+	}
 	for row := first; row < end; row++ {
 		if err := b.add(c.Value(row, &scratch)); err != nil {
 			return err

@@ -135,7 +135,9 @@ func newPart(arrays []array) (format.Part, error) {
 		step := min(max(1, format.BlockBytes/max(1, bytes)), max(p.Rows, 1))
 		memory := make([][]byte, len(arrays))
 		for i, a := range arrays {
-			memory[i] = make([]byte, step*a.bytesToReadPerRow())
+			if memory[i], err = format.ReuseOrReserve(nil, step*a.bytesToReadPerRow()); err != nil {
+				return fmt.Errorf("%s: cannot read a row of %d bytes: %w", a.file, a.RowBytes(), err)
+			}
 		}
 		for done := 0; done < p.Rows; done += step {
 			if ctx.Err() != nil {

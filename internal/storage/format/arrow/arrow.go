@@ -25,6 +25,7 @@ package arrow
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -61,7 +62,16 @@ var Format = &format.Format{
 }
 
 func openAll(ctx context.Context, set *format.Set) ([]format.Part, error) {
-	return format.EachFile(open)(ctx, set)
+	return format.EachFile(format.FooterParser(parse).Open)(ctx, set)
+}
+
+// parse is the format.FooterParser for Arrow files.
+func parse(ctx context.Context, in *format.File, set *format.Set) (parts []format.Part, size int, err error) {
+	const bytesPerColumn = 2 << 10
+	if parts, err = open(ctx, in, set); len(parts) > 0 {
+		size = bytesPerColumn * len(parts[0].Columns)
+	}
+	return parts, size, err
 }
 
 func open(ctx context.Context, in *format.File, set *format.Set) ([]format.Part, error) {
@@ -135,19 +145,19 @@ func open(ctx context.Context, in *format.File, set *format.Set) ([]format.Part,
 // readRecords reads all record batches of an IPC stream. It calls use for each block of about 1 MiB, with the block's
 // arrays and the number of its first row.
 func (n *File) readRecords(in io.Reader, use func([]arrow.Array, int) error) error {
-	reader, row := (*ipc.Reader)(nil), 0
+	reader, alloc, row := (*ipc.Reader)(nil), new(limitedAllocator), 0
 	for {
 		var record arrow.Record
 		err := ipcfile.Guard(func() (err error) {
 			if reader == nil {
-				if reader, err = ipc.NewReader(in, ipc.WithAllocator(&limitedAllocator{})); err != nil {
+				if reader, err = ipc.NewReader(in, ipc.WithAllocator(alloc)); err != nil {
 					return err
 				}
 			}
 			if reader.Next() {
 				record = reader.Record()
 			}
-			return reader.Err()
+			return cmp.Or(alloc.err, reader.Err())
 		})
 		if err != nil && !errors.Is(err, io.EOF) {
 			return n.ErrInRow(err, row)

@@ -11,6 +11,7 @@ import (
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/files/mmap"
+	"github.com/shardfeed/shardfeed/internal/platform/memory"
 	"github.com/shardfeed/shardfeed/internal/storage/format"
 	"github.com/shardfeed/shardfeed/internal/storage/ipcfile"
 	"github.com/shardfeed/shardfeed/internal/value"
@@ -165,6 +166,7 @@ func (e *encoder) add(to *value.Buffer, a arrow.Array, i int) {
 	} else if len(*to) > format.MaxBlockBytes { // a small file can encode lists of a billion nulls
 		panic(fmt.Sprintf("a block of rows exceeds the size limit of %d bytes", format.MaxBlockBytes))
 	}
+	grow(to, 0)
 	if e.tag == value.Null || a.IsNull(i) {
 		e.addNull(to)
 		return
@@ -194,11 +196,13 @@ func (e *encoder) add(to *value.Buffer, a arrow.Array, i int) {
 		if e.meaning.Tagged {
 			to.ParseTagged([]byte(a.Value(i)), nil)
 		} else {
+			grow(to, len(a.Value(i)))
 			begin := to.Begin(e.tag)
 			*to = append(*to, a.Value(i)...)
 			to.End(begin)
 		}
 	case interface{ Value(int) []byte }:
+		grow(to, len(a.Value(i)))
 		if e.tag == value.Numbers {
 			to.Typed(e.tag, e.numberType, e.prefetch(a.Value(i)))
 		} else {
@@ -210,6 +214,15 @@ func (e *encoder) add(to *value.Buffer, a arrow.Array, i int) {
 		addDecimal(to, a.Value(i).BigInt(), a.DataType())
 	default:
 		e.addNumber(to, a, i)
+	}
+}
+
+// grow makes space in the buffer for a scalar, or a value with a body of n bytes. It panics if there is not enough memory.
+func grow(to *value.Buffer, n int) {
+	const maxScalarBytes = 64
+	var err error
+	if *to, err = memory.Grow(*to, n+maxScalarBytes); err != nil {
+		panic(err)
 	}
 }
 
@@ -293,7 +306,9 @@ func (e *encoder) addList(to *value.Buffer, a arrays.ListLike, i int) {
 		panic(fmt.Sprintf("list offsets %d to %d are out of range for %d items", begin, end, items.Len()))
 	}
 	if itemEncoder.tag == value.Number && numericTypes[items.DataType().ID()] != 0 && items.NullN() == 0 {
-		to.Typed(value.Numbers, itemEncoder.numberType, itemEncoder.numberBytes(items, int(begin), int(end)))
+		numbers := itemEncoder.numberBytes(items, int(begin), int(end))
+		grow(to, len(numbers))
+		to.Typed(value.Numbers, itemEncoder.numberType, numbers)
 		return
 	}
 	defer to.End(to.Begin(value.List))

@@ -10,8 +10,9 @@ import (
 	"slices"
 
 	"github.com/apache/arrow/go/v15/arrow"
-	"github.com/apache/arrow/go/v15/arrow/memory"
+	arrowmem "github.com/apache/arrow/go/v15/arrow/memory"
 
+	"github.com/shardfeed/shardfeed/internal/platform/memory"
 	"github.com/shardfeed/shardfeed/internal/storage/format"
 	"github.com/shardfeed/shardfeed/internal/storage/ipcfile"
 	"github.com/shardfeed/shardfeed/internal/storage/source"
@@ -237,20 +238,35 @@ func countViews(t arrow.DataType) (n ipcfile.Views) {
 	return n
 }
 
-// limitedAllocator is an allocator that panics on requests larger than format.MaxBlockBytes. It is needed because
-// Arrow's reader trusts the buffer sizes in a file.
-type limitedAllocator struct{ memory.GoAllocator }
+// limitedAllocator is an allocator that panics on requests that are larger than format.MaxBlockBytes, or don't fit in
+// memory. It is needed because Arrow's reader trusts the buffer sizes in a file.
+type limitedAllocator struct {
+	arrowmem.GoAllocator
+	err error // the error of package memory, of which Arrow's reader keeps only the text
+}
 
 func (a *limitedAllocator) Allocate(size int) []byte {
-	if size < 0 || size > format.MaxBlockBytes {
-		panic(fmt.Sprintf("invalid Arrow buffer size %d: must be between 0 and %d bytes", size, format.MaxBlockBytes))
-	}
+	defer a.reserve(size)()
 	return a.GoAllocator.Allocate(size)
 }
 
 func (a *limitedAllocator) Reallocate(size int, b []byte) []byte {
+	if 0 <= size && size <= cap(b) {
+		return b[:size]
+	}
+	defer a.reserve(size)()
+	return a.GoAllocator.Reallocate(size, b)
+}
+
+// reserve calls memory.Reserve for an Arrow buffer, and panics instead of returning an error.
+func (a *limitedAllocator) reserve(size int) (done func()) {
 	if size < 0 || size > format.MaxBlockBytes {
 		panic(fmt.Sprintf("invalid Arrow buffer size %d: must be between 0 and %d bytes", size, format.MaxBlockBytes))
 	}
-	return a.GoAllocator.Reallocate(size, b)
+	done, err := memory.Reserve(int64(size), 0)
+	if err != nil {
+		a.err = err
+		panic(err)
+	}
+	return done
 }

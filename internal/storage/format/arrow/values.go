@@ -16,6 +16,7 @@ import (
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/encoding/float16"
 	"github.com/shardfeed/shardfeed/internal/encoding/stablejson"
+	"github.com/shardfeed/shardfeed/internal/platform/memory"
 	"github.com/shardfeed/shardfeed/internal/storage/format"
 	"github.com/shardfeed/shardfeed/internal/storage/ipcfile"
 )
@@ -159,7 +160,12 @@ func readStrings(c format.Column, text func(i int) string) (format.Column, error
 	c.Offsets = make([]int32, c.Rows+1)
 	for i := range c.Rows {
 		if c.Null == nil || !c.Null[i] {
-			c.Data = append(c.Data, text(i)...)
+			row := text(i)
+			data, err := memory.Grow(c.Data, len(row))
+			if err != nil {
+				return c, err
+			}
+			c.Data = append(data, row...)
 		}
 		c.Offsets[i+1] = int32(len(c.Data))
 		if len(c.Data) > format.MaxBlockBytes {
@@ -203,7 +209,9 @@ func readDictionary(c format.Column, dictionary arrow.Array, index func(i int) i
 		case !c.Ragged() && missing:
 			c.Data = append(c.Data, make([]byte, c.Type.Size())...)
 		case !missing:
-			c.Data = append(c.Data, entries.Row(entry).Data...)
+			if c.Data, err = memory.Append(c.Data, entries.Row(entry).Data...); err != nil {
+				return c, err
+			}
 		}
 		if len(c.Data) > format.MaxBlockBytes {
 			return c, fmt.Errorf("column %q is too large to read: "+

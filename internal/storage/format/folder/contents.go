@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io"
 
+	"github.com/shardfeed/shardfeed/internal/platform/memory"
 	"github.com/shardfeed/shardfeed/internal/storage/format"
 	"github.com/shardfeed/shardfeed/internal/storage/source"
 )
@@ -21,7 +22,10 @@ func readFile(ctx context.Context, f source.File, buf []byte) ([]byte, error) {
 		if err != nil {
 			return nil, err
 		}
-		content, err = readFull(ctx, f, make([]byte, min(f.Size, format.MaxBlockBytes+1)))
+		if buf, err = format.ReuseOrReserve(nil, int(min(f.Size, format.MaxBlockBytes+1))); err != nil {
+			return nil, fmt.Errorf("%s: %w", f.Name, err)
+		}
+		content, err = readFull(ctx, f, buf)
 	}
 	// Media and text files never start with the gzip magic number, except by chance in raw sample data.
 	isRemoteGzip := err == nil && format.IsGzip(content) && source.IsRemote(f.Name)
@@ -32,8 +36,10 @@ func readFile(ctx context.Context, f source.File, buf []byte) ([]byte, error) {
 	if err != nil {
 		return content, nil
 	}
-	content, err = io.ReadAll(io.LimitReader(z, format.MaxBlockBytes+1)) // Rows.Set rejects larger values
-	if err != nil {
+	content, err = format.ReadValue(z, nil)
+	if errors.Is(err, memory.ErrInsufficient) {
+		return nil, fmt.Errorf("%s: %w", f.Name, err)
+	} else if err != nil {
 		return nil, fmt.Errorf("%s: gzip data is corrupt: %w", f.Name, format.ExplainEOF(err))
 	}
 	return content, nil

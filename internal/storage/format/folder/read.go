@@ -99,7 +99,10 @@ func (d *folder) read(ctx context.Context, n int, sampleAt func(int) sample, wri
 			files = append(files, r.files...)
 			size += int(r.copiedBytes())
 		}
-		memory = format.ReuseOrMake(memory, size)
+		var err error
+		if memory, err = format.ReuseOrReserve(memory, size); err != nil {
+			return fmt.Errorf("%s: %w", group[len(group)-1].main.Name, err) // a large sample ends its group
+		}
 		contents, err := d.readFiles(ctx, zips, files, memory)
 		if err != nil {
 			return err

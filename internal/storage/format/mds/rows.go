@@ -102,7 +102,8 @@ func (s *shard) eachRow(ctx context.Context, n int, use func(row []byte) error) 
 			in = io.TeeReader(in, sums[name])
 		}
 	}
-	var offsets, row bytes.Buffer
+	var offsets bytes.Buffer
+	var row []byte
 	at, err := io.CopyN(&offsets, in, 4*(int64(s.Samples)+2))
 	if err != nil {
 		return s.file.Err(format.ExplainEOF(err))
@@ -122,15 +123,14 @@ func (s *shard) eachRow(ctx context.Context, n int, use func(row []byte) error) 
 		if ctx.Err() != nil {
 			return context.Cause(ctx)
 		}
-		row.Reset()
 		if offset(i+2) < offset(i+1) {
 			return &format.RowError{File: s.file.Name, Row: i, Err: errors.New("the shard is corrupt: the row's end " +
 				"offset is before its start offset")}
 		}
-		if _, err := io.CopyN(&row, in, offset(i+2)-offset(i+1)); err != nil {
+		if row, err = format.ReadMost(in, row[:0], int(offset(i+2)-offset(i+1))); err != nil {
 			return &format.RowError{File: s.file.Name, Row: i, Err: format.ExplainEOF(err)}
 		}
-		if err := use(row.Bytes()); err != nil {
+		if err := use(row); err != nil {
 			return err
 		}
 	}

@@ -6,8 +6,9 @@ import (
 	"github.com/apache/arrow/go/v15/arrow"
 	arrays "github.com/apache/arrow/go/v15/arrow/array"
 	"github.com/apache/arrow/go/v15/arrow/bitutil"
-	"github.com/apache/arrow/go/v15/arrow/memory"
+	arrowmem "github.com/apache/arrow/go/v15/arrow/memory"
 
+	"github.com/shardfeed/shardfeed/internal/platform/memory"
 	"github.com/shardfeed/shardfeed/internal/storage/format"
 )
 
@@ -82,7 +83,11 @@ func (c *columnReader) expandIndices() error {
 		if len(to.data)+len(text) > format.MaxBlockBytes {
 			return errTooLarge
 		}
-		to.data = append(to.data, text...)
+		data, err := memory.Append(to.data, text...)
+		if err != nil {
+			return err
+		}
+		to.data = data
 		to.offsets = append(to.offsets, int32(len(to.data)))
 	}
 	return nil
@@ -93,14 +98,14 @@ func (c *columnReader) buildDictionaryArray() arrow.Array {
 	if c.kept.dictionary == nil {
 		c.kept.dictionary = c.copyDictionary()
 	}
-	indices, buffers := c.kept.current, make([]*memory.Buffer, 2)
+	indices, buffers := c.kept.current, make([]*arrowmem.Buffer, 2)
 	nulls := max(0, len(c.definitions)-len(indices))
 	if nulls > 0 {
 		valid := make([]byte, bitutil.BytesForBits(int64(len(c.definitions))))
-		indices, buffers[0] = make([]int32, len(c.definitions)), memory.NewBufferBytes(valid)
+		indices, buffers[0] = make([]int32, len(c.definitions)), arrowmem.NewBufferBytes(valid)
 		scatter(indices, append(c.kept.current, 0), c.definitions, c.maxDefinition, valid)
 	}
-	buffers[1] = memory.NewBufferBytes(arrow.GetBytes(indices))
+	buffers[1] = arrowmem.NewBufferBytes(arrow.GetBytes(indices))
 	typ := &arrow.DictionaryType{IndexType: arrow.PrimitiveTypes.Int32, ValueType: c.typ}
 	return arrays.MakeFromData(arrays.NewDataWithDictionary(typ, len(indices), buffers, nulls, 0, c.kept.dictionary.(*arrays.Data)))
 }
@@ -109,7 +114,7 @@ func (c *columnReader) buildDictionaryArray() arrow.Array {
 func (c *columnReader) copyDictionary() arrow.ArrayData {
 	if c.width > 0 {
 		data := bytes.Clone(c.dictionary.data)
-		return arrays.NewData(c.typ, len(data)/c.width, []*memory.Buffer{nil, memory.NewBufferBytes(data)}, nil, 0, 0)
+		return arrays.NewData(c.typ, len(data)/c.width, []*arrowmem.Buffer{nil, arrowmem.NewBufferBytes(data)}, nil, 0, 0)
 	}
 	n := len(c.dictionary.offsets)
 	data, offsets := make([]byte, 0, len(c.dictionary.data)), make([]int32, n+1)
@@ -118,5 +123,5 @@ func (c *columnReader) copyDictionary() arrow.ArrayData {
 		data = append(data, text...)
 		offsets[i+1] = int32(len(data))
 	}
-	return arrays.NewData(c.typ, n, []*memory.Buffer{nil, memory.NewBufferBytes(arrow.GetBytes(offsets)), memory.NewBufferBytes(data)}, nil, 0, 0)
+	return arrays.NewData(c.typ, n, []*arrowmem.Buffer{nil, arrowmem.NewBufferBytes(arrow.GetBytes(offsets)), arrowmem.NewBufferBytes(data)}, nil, 0, 0)
 }

@@ -137,7 +137,10 @@ func (p *pageReader) readPage() (found bool, err error) {
 	if int64(header.CompressedPageSize) > p.maxPageBytes {
 		return false, io.ErrUnexpectedEOF
 	}
-	body := format.ReuseOrMake(*p.body, int(header.CompressedPageSize))
+	body, err := format.ReuseOrReserve(*p.body, int(header.CompressedPageSize))
+	if err != nil {
+		return false, err
+	}
 	if _, err := io.ReadFull(p.in, body); err != nil {
 		return false, format.NoEOF(err)
 	}
@@ -263,7 +266,10 @@ func (p *pageReader) decode(data []byte, n int, encoding pq.Encoding) (w valueBu
 		}
 		w.data = p.values
 	} else {
-		p.values, p.offsets = format.ReuseOrMake(p.values, t.EstimateDecodeSize(n, data, decoder)), format.ReuseOrMake(p.offsets, n+1)
+		if p.values, err = format.ReuseOrReserve(p.values, t.EstimateDecodeSize(n, data, decoder)); err != nil {
+			return w, err
+		}
+		p.offsets = format.ReuseOrMake(p.offsets, n+1)
 		values, err := t.Decode(t.NewValues(p.values[:cap(p.values)], p.offsets), data, decoder)
 		if err != nil {
 			return w, err
@@ -304,12 +310,15 @@ func (p *pageReader) decompress(data []byte, size int) ([]byte, error) {
 			return nil, fmt.Errorf("decompressed Parquet page has %d bytes, expected %d", claimed, size)
 		}
 	}
-	p.uncompressed = format.ReuseOrMake(p.uncompressed, size+bitpack.PaddingInt32)[:size]
+	buf, err := format.ReuseOrReserve(p.uncompressed, size+bitpack.PaddingInt32)
+	if err != nil {
+		return nil, err
+	}
 	decode := p.codec.Decode
 	if p.codec.CompressionCodec() == pq.Zstd { // limit the output, because a few bytes can expand enormously
 		decode = func(to, data []byte) ([]byte, error) { return zstdDecoder().DecodeAll(data, to[:0]) }
 	}
-	text, err := decode(p.uncompressed, data)
+	text, err := decode(buf[:size], data)
 	if err == nil && len(text) != size {
 		err = fmt.Errorf("decompressed Parquet page has %d bytes, expected %d", len(text), size)
 	}

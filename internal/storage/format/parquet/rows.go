@@ -11,8 +11,9 @@ import (
 	"github.com/apache/arrow/go/v15/arrow"
 	arrays "github.com/apache/arrow/go/v15/arrow/array"
 	"github.com/apache/arrow/go/v15/arrow/bitutil"
-	"github.com/apache/arrow/go/v15/arrow/memory"
+	arrowmem "github.com/apache/arrow/go/v15/arrow/memory"
 
+	"github.com/shardfeed/shardfeed/internal/platform/memory"
 	"github.com/shardfeed/shardfeed/internal/storage/format"
 )
 
@@ -125,7 +126,11 @@ func (c *columnReader) take(n int) error {
 		}
 	}
 	if size := len(to.data) + n*c.width; size > cap(to.data) { // append would grow by only 25%, and so copy more often
-		to.data = append(format.ReuseOrMake[byte](nil, size+min(len(to.data), 4*format.BlockBytes))[:0], to.data...)
+		larger, err := format.ReuseOrReserve(nil, size+max(min(len(to.data), 4*format.BlockBytes), len(to.data)/4))
+		if err != nil {
+			return err
+		}
+		to.data = append(larger[:0], to.data...)
 	}
 	switch {
 	case n == 0 || c.typ.ID() == arrow.NULL:
@@ -164,11 +169,14 @@ func (c *columnReader) takeByteArrays(n int) error {
 	p := &c.page
 	data := c.nonNull.data
 	offsets := c.nonNull.offsets
+	var addErr error
 	add := func(text []byte) {
-		if len(data) <= format.MaxBlockBytes {
-			if len(text) > cap(data)-len(data) { // append would grow by only 25%, and so copy more often
-				data = slices.Grow(data, len(text)+min(len(data), format.BlockBytes))
-			}
+		if len(data)+len(text) > format.MaxBlockBytes {
+			addErr = errTooLarge
+		} else if len(text) > cap(data)-len(data) && addErr == nil { // append would grow by only 25%, and so copy more often
+			data, addErr = memory.Grow(data, len(text)+min(len(data), format.BlockBytes))
+		}
+		if addErr == nil {
 			data = append(data, text...)
 		}
 		offsets = append(offsets, int32(len(data)))
@@ -199,10 +207,7 @@ func (c *columnReader) takeByteArrays(n int) error {
 		p.decoded.offsets = p.decoded.offsets[n:]
 	}
 	c.nonNull.data, c.nonNull.offsets = data, offsets
-	if len(data) > format.MaxBlockBytes {
-		return errTooLarge
-	}
-	return nil
+	return addErr
 }
 
 var errTooLarge = fmt.Errorf("the values in a Parquet column are too large to read: "+
@@ -270,9 +275,9 @@ func (c *columnReader) buildArray(minLevel byte) arrow.Array {
 	default:
 		n = len(w.offsets) - 1
 	}
-	buffers := []*memory.Buffer{nil}
+	buffers := []*arrowmem.Buffer{nil}
 	if nulls > 0 {
-		buffers[0] = memory.NewBufferBytes(valid)
+		buffers[0] = arrowmem.NewBufferBytes(valid)
 	}
 	typ := c.typ
 	switch {
@@ -289,9 +294,9 @@ func (c *columnReader) buildArray(minLevel byte) arrow.Array {
 		}
 		w.data = bits
 	case c.width == 0:
-		buffers = append(buffers, memory.NewBufferBytes(arrow.GetBytes(w.offsets)))
+		buffers = append(buffers, arrowmem.NewBufferBytes(arrow.GetBytes(w.offsets)))
 	}
-	buffers = append(buffers, memory.NewBufferBytes(w.data))
+	buffers = append(buffers, arrowmem.NewBufferBytes(w.data))
 	return arrays.MakeFromData(arrays.NewData(typ, n, buffers, nil, nulls, 0))
 }
 

@@ -4,7 +4,6 @@
 package tfrecord
 
 import (
-	"bytes"
 	"context"
 	"encoding/binary"
 	"errors"
@@ -89,7 +88,7 @@ func eachRecord(ctx context.Context, file *format.File, limit int, do func(recor
 		return err
 	}
 	defer in.Close()
-	var record bytes.Buffer
+	var text []byte
 	for row, read := 0, 0; read < limit; row++ {
 		if ctx.Err() != nil {
 			return context.Cause(ctx)
@@ -108,12 +107,9 @@ func eachRecord(ctx context.Context, file *format.File, limit int, do func(recor
 			err := fmt.Errorf("the record (%d bytes) exceeds the size limit of 1 GiB; split it into smaller records", size)
 			return &format.RowError{File: file.Name, Row: row, Err: err}
 		}
-		record.Reset()
-		n, err := io.CopyN(&record, in, int64(size)+4)
-		if err != nil {
+		if text, err = format.ReadMost(in, text[:0], int(size)+4); err != nil {
 			return &format.RowError{File: file.Name, Row: row, Err: format.ExplainEOF(err)}
 		}
-		text := record.Bytes()
 		if maskedCRC(text[:size]) != binary.LittleEndian.Uint32(text[size:]) {
 			return &format.RowError{File: file.Name, Row: row, Err: format.ErrChecksum}
 		}
@@ -123,7 +119,7 @@ func eachRecord(ctx context.Context, file *format.File, limit int, do func(recor
 			}
 			return err
 		}
-		read += int(n)
+		read += len(text)
 	}
 	return nil
 }

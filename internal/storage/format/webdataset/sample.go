@@ -23,7 +23,7 @@ import (
 type sampleBuilder struct {
 	rows        *format.Rows
 	jsonDecoder *json.Decoder
-	content     bytes.Buffer
+	content     []byte
 	*tarColumns
 	hasColumn map[string]bool // the columns seen so far in the current sample
 	pending   []tarMember     // files that may substitute for a missing one with another extension, such as .png for .jpg
@@ -41,7 +41,7 @@ var decodedExt = lazy.Regexp(`^\.(cls2?|class|index|inx|id|count|txt|text|transc
 // shouldReference reports whether a file with the given extension and size should be stored as a reference into the
 // archive instead of being copied. The size of a column's first file decides for the whole column.
 func (s *sampleBuilder) shouldReference(column, ext string, size int64) bool {
-	if s.usesRefs == nil || size > format.MaxBlockBytes || decodedExt().MatchString(ext) {
+	if s.usesRefs == nil || decodedExt().MatchString(ext) {
 		return false
 	}
 	if _, ok := s.usesRefs[column]; !ok {
@@ -54,10 +54,14 @@ func (s *sampleBuilder) shouldReference(column, ext string, size int64) bool {
 // .jpg, it is buffered until the sample is complete.
 func (s *sampleBuilder) addFile(m tarMember) error {
 	s.hasColumn[m.column] = true
+	if m.size > format.MaxBlockBytes {
+		err := fmt.Errorf("the file has %d bytes, so the row exceeds the size limit of %d bytes; split it into smaller files", m.size, format.MaxBlockBytes)
+		return format.Mark(err, format.ErrWholeRow)
+	}
 	if primary := s.primaryColumn[mediaGroupOf(m.column)]; primary == "" || s.hasColumn[primary] {
 		return s.setColumn(m)
 	}
-	content, err := format.ReadMost(m.content, nil, int(min(m.size, format.MaxBlockBytes+1)))
+	content, err := format.ReadMost(m.content, nil, int(m.size))
 	m.content = bytes.NewReader(content)
 	s.pending = append(s.pending, m)
 	return explainTruncation(err)
@@ -80,8 +84,8 @@ func (s *sampleBuilder) finish(ctx context.Context) error {
 }
 
 // setColumn decodes the file m according to its last extension, and stores the value in the current row.
-func (s *sampleBuilder) setColumn(m tarMember) error {
-	column, file := m.column, m.content
+func (s *sampleBuilder) setColumn(m tarMember) (err error) {
+	column := m.column
 	ext := path.Ext("." + column)
 	if s.shouldReference(column, ext, m.size) {
 		ref := format.Ref{Kind: ipcfile.Bytes, Begin: m.offset, End: m.offset + m.size}
@@ -91,18 +95,19 @@ func (s *sampleBuilder) setColumn(m tarMember) error {
 		return s.rows.Set(column, ref)
 	}
 	if ext == ".gz" {
-		in, err := gzip.NewReader(file)
-		if err != nil {
+		var in io.Reader
+		if in, err = gzip.NewReader(m.content); err != nil {
 			return err
 		}
-		ext, file = path.Ext("."+strings.TrimSuffix(column, ext)), in
+		ext = path.Ext("." + strings.TrimSuffix(column, ext))
+		s.content, err = format.ReadValue(in, s.content)
+	} else {
+		s.content, err = format.ReadMost(m.content, s.content[:0], int(m.size))
 	}
-	s.content.Reset()
-	s.content.Grow(int(min(m.size, format.BlockBytes)) + bytes.MinRead)
-	if _, err := s.content.ReadFrom(io.LimitReader(file, format.MaxBlockBytes+1)); err != nil { // Rows.Set rejects larger values
+	if err != nil {
 		return explainTruncation(err)
 	}
-	content := s.content.Bytes()
+	content := s.content
 	if s.isText[column] {
 		ext = ".txt"
 	}

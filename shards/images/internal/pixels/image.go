@@ -8,6 +8,8 @@ package pixels
 import (
 	"image"
 	"slices"
+
+	"github.com/shardfeed/shardfeed/internal/platform/memory"
 )
 
 // tailPadding is the spare capacity, in bytes, that Image.Reset reserves after the last pixel, so that SIMD code
@@ -28,6 +30,13 @@ func (m *Image) Reset(width, height int) {
 	m.Pix = slices.Grow(m.Pix[:0], n+tailPadding)[:n]
 	m.Width = width
 	m.Height = height
+}
+
+// Reserve allocates the memory that Reset needs for an image of the given size, or returns an error if it doesn't fit.
+// It discards the pixels.
+func (m *Image) Reserve(size image.Point) (err error) {
+	m.Pix, err = memory.Grow(m.Pix[:0], 4*size.X*size.Y+tailPadding)
+	return err
 }
 
 // Size returns the width and the height.

@@ -111,7 +111,8 @@ func (h *Held) Column(name string, declared *coltype.Type) (c typed.Column, foun
 	k := r.keys[i]
 	at := func(column int) batch.Column { return h.batch.Layout.At(h.batch.Slab, column) }
 	if k.paths == nil {
-		return typed.Column{Name: name, Pieces: []typed.Piece{typed.Whole(at(k.columns[0]), r.changes, declared)}}, true, nil
+		p, err := typed.Whole(at(k.columns[0]), r.changes, declared)
+		return typed.Column{Name: name, Pieces: []typed.Piece{p}}, true, err
 	}
 	joined := typed.Values(h.Len(), func(to *value.Buffer, row int) {
 		var whole value.Joined
@@ -125,5 +126,10 @@ func (h *Held) Column(name string, declared *coltype.Type) (c typed.Column, foun
 		}
 		to.Join(&whole)
 	})
-	return typed.Column{Name: name, Pieces: []typed.Piece{typed.Whole(joined.Column, value.Changes{}, declared)}}, true, err
+	if err != nil {
+		return c, true, err
+	}
+	joined.Name = name
+	p, err := typed.Whole(joined.Column, value.Changes{}, declared)
+	return typed.Column{Name: name, Pieces: []typed.Piece{p}}, true, err
 }

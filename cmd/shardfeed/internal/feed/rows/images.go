@@ -11,6 +11,7 @@ import (
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/base/fault"
 	"github.com/shardfeed/shardfeed/internal/imagehooks"
+	"github.com/shardfeed/shardfeed/internal/platform/memory"
 	"github.com/shardfeed/shardfeed/internal/rows/imagekind"
 	"github.com/shardfeed/shardfeed/internal/storage"
 	"github.com/shardfeed/shardfeed/internal/value"
@@ -194,7 +195,8 @@ func mayHaveOtherMode(file []byte) bool {
 // possible, writeRejectedImage returns decodeErr.
 func (e *encoder) writeRejectedImage(file []byte, column, mode string, decodeErr error) error {
 	mayClip := isPNG(file) && !has8Bits(file) || errors.Is(decodeErr, imagekind.ErrWouldClip)
-	if mayClip || len(e.decoder.Augment) > 0 || errors.Is(decodeErr, fault.ErrNoLibrary) {
+	isMachineFault := errors.Is(decodeErr, fault.ErrNoLibrary) || errors.Is(decodeErr, memory.ErrInsufficient)
+	if mayClip || len(e.decoder.Augment) > 0 || isMachineFault {
 		return decodeErr
 	}
 	if e.beginImageFile("rejected", file, column, mode == "RGB") != nil {
@@ -232,10 +234,14 @@ func (e *encoder) recordDecodeTime(start time.Time) { e.decodeNanos.Add(int64(ti
 
 // beginAttachment reserves n bytes outside the pickle for binary data, and returns them for the caller to fill. It
 // also begins an object of the given kind, with that byte range as its first argument. The caller must call
-// endObject.
+// endObject. If n bytes don't fit in memory, the result is empty, and writeRow fails.
 func (e *encoder) beginAttachment(kind string, n int) []byte {
 	begin := len(e.attachments)
-	e.attachments = slices.Grow(e.attachments, n)[:begin+n]
+	if grown, err := memory.Grow(e.attachments, n); err != nil {
+		e.memoryErr = err
+	} else {
+		e.attachments = grown[:begin+n]
+	}
 	e.beginObject(kind)
 	e.writeIntTuple(begin, begin+n)
 	return e.attachments[begin:]

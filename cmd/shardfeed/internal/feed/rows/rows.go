@@ -61,6 +61,7 @@ import (
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/base/fault"
 	"github.com/shardfeed/shardfeed/internal/engine"
+	"github.com/shardfeed/shardfeed/internal/platform/memory"
 	"github.com/shardfeed/shardfeed/internal/rows/imagekind"
 	"github.com/shardfeed/shardfeed/internal/rows/skipping"
 	"github.com/shardfeed/shardfeed/internal/storage"
@@ -270,6 +271,7 @@ type encoder struct {
 	*Reader
 	pickle
 	attachments      []byte // image data that the pickles refer to by byte range
+	memoryErr        error  // set if an attachment didn't fit in memory
 	step             batch.Step
 	epoch            int                        // seeds the crops and flips
 	fileOf           func(column string) string // returns the name of the current row's file
@@ -298,7 +300,11 @@ func (e *encoder) writeRow() error {
 	e.writeOp(opFrame, 0, 0, 0, 0, 0, 0, 0, 0)
 	begin, attached := len(e.pickle), len(e.attachments)
 	e.frames = engine.Frames{}
-	if err := e.writeRowDict(); e.frames.Err() != nil || errors.Is(err, imagekind.ErrWouldClip) {
+	err := e.writeRowDict()
+	if err := cmp.Or(e.memoryErr, err); errors.Is(err, memory.ErrInsufficient) { // the row is not bad, so it must not be skipped
+		return fmt.Errorf("cannot read dataset row %d: %w", e.sample(), err)
+	}
+	if e.frames.Err() != nil || errors.Is(err, imagekind.ErrWouldClip) {
 		return err
 	} else if err != nil {
 		e.pickle, e.attachments = e.pickle[:begin], e.attachments[:attached]

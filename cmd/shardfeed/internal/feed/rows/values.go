@@ -5,6 +5,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/platform/memory"
 	"github.com/shardfeed/shardfeed/internal/value"
 )
 
@@ -28,6 +29,9 @@ func (e *encoder) writeValue(values []byte, path valuePath) (rest []byte, err er
 	if err != nil || path.depth > value.MaxDepth {
 		return nil, value.ErrMalformed
 	}
+	if e.pickle, err = memory.Grow(e.pickle, maxScalarBytes); err != nil {
+		return nil, err
+	}
 	switch tag {
 	case value.Null:
 		e.writeOp(opNone)
@@ -38,16 +42,19 @@ func (e *encoder) writeValue(values []byte, path valuePath) (rest []byte, err er
 		err = e.writeNumbers(body)
 		e.writeOp(opList)
 	case value.Text:
-		e.writeSized(opText, body)
+		err = e.writeLarge(opText, body)
 		if !utf8.Valid(body) {
 			err = errors.New("the string is not valid UTF-8; convert it to UTF-8, or store it as bytes")
 		}
 	case value.Bytes:
-		e.writeSized(opBytes, body)
+		err = e.writeLarge(opBytes, body)
 	case value.Image, value.Photo:
 		err = e.writeImage(body, path.column, tag == value.Photo || isJPEG(body))
 	case value.JSON:
-		parsed := make(value.Buffer, 0, 2*len(body))
+		var parsed value.Buffer
+		if parsed, err = memory.Grow(parsed, value.ParseCapacity(body)); err != nil {
+			return nil, err
+		}
 		if err = parsed.Parse(body); err == nil {
 			_, err = e.writeValue(parsed, path)
 		}
@@ -105,7 +112,7 @@ func (e *encoder) writeStruct(values []byte, path valuePath) error {
 }
 
 // writeNumbers pickles each number in body, which consists of a batch.Type byte followed by the packed values.
-func (e *encoder) writeNumbers(body []byte) error {
+func (e *encoder) writeNumbers(body []byte) (err error) {
 	if len(body) == 0 || batch.Type(body[0]) > batch.Float64 {
 		return value.ErrMalformed
 	}
@@ -115,7 +122,21 @@ func (e *encoder) writeNumbers(body []byte) error {
 		return value.ErrMalformed
 	}
 	for ; len(data) > 0; data = data[size:] {
+		if e.pickle, err = memory.Grow(e.pickle, maxScalarBytes); err != nil {
+			return err
+		}
 		e.writeNumber(t, data)
 	}
 	return nil
+}
+
+// maxScalarBytes is more than a pickled number takes.
+const maxScalarBytes = 32
+
+// writeLarge is like writeSized, but returns an error if there is not enough memory for data.
+func (e *encoder) writeLarge(op byte, data []byte) (err error) {
+	if e.pickle, err = memory.Grow(e.pickle, len(data)+maxScalarBytes); err == nil {
+		e.writeSized(op, data)
+	}
+	return err
 }
