@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"runtime"
 	"slices"
 	"strings"
 	"testing"
@@ -109,5 +110,48 @@ func TestMissingSmallFileLosesOnlyItsOwnRows(t *testing.T) {
 		if got := readInt64Column(t, table, "c0", row); got[0] != int64(row) {
 			t.Errorf("row %d has the value %d", row, got[0])
 		}
+	}
+}
+
+// With SkipBad, each small file of an index is a separate chunk. The chunks share their schema, but not their nulls.
+func TestSeparateSmallChunksShareTheirSchema(t *testing.T) {
+	const numFiles, numColumns, withNull = 40, 300, 17
+	names := make([]string, numColumns)
+	for i := range names {
+		names[i] = fmt.Sprint("c", i)
+	}
+	files := map[string]string{}
+	for i := range numFiles {
+		first := fmt.Sprint(i)
+		if i == withNull {
+			first = ""
+		}
+		files[fmt.Sprintf("%03d.csv", i)] = fmt.Sprintf("%s\n%s%s\n", strings.Join(names, ","), first, strings.Repeat(",0", numColumns-1))
+	}
+	dir, index := writeFiles(t, t.TempDir(), files), filepath.Join(t.TempDir(), "table.index")
+	opts := storage.Options{Cache: t.TempDir(), Warn: func(string) {}, SkipBad: 1, Fill: map[string]float64{"c0": -1}}
+	if _, err := storage.WriteIndex(dir, index, storage.IndexOptions{Options: storage.Options{Warn: opts.Warn}}); err != nil {
+		t.Fatal(err)
+	}
+	table := mustOpen(t, index, opts)
+	heapAfterRows := func(first, end int) int64 {
+		for row := first; row < end; row++ {
+			want := int64(row)
+			if row == withNull {
+				want = -1
+			}
+			if got := readInt64Column(t, table, "c0", row); got[0] != want {
+				t.Errorf("row %d has the value %d, want %d", row, got[0], want)
+			}
+		}
+		var stats runtime.MemStats
+		runtime.GC()
+		runtime.GC() // the buffers in a sync.Pool survive one collection
+		runtime.ReadMemStats(&stats)
+		return int64(stats.HeapAlloc)
+	}
+	before := heapAfterRows(0, 1)
+	if perColumn := (heapAfterRows(1, numFiles) - before) / numFiles / numColumns; perColumn > 500 {
+		t.Errorf("each column of each file takes %d bytes, want at most 500", perColumn)
 	}
 }

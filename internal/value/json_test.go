@@ -38,3 +38,16 @@ func TestParse(t *testing.T) {
 		}
 	}
 }
+
+func TestParseCapacityOfLargeTextIsClose(t *testing.T) {
+	for _, item := range []string{`1`, `-2.5e3`, `{"x": 1}`, `[[], 7]`, `"a, \"quoted\": [text]"`} {
+		text := []byte("[" + strings.Repeat(item+",", 1<<20/len(item)) + item + "]")
+		var parsed Buffer
+		if err := parsed.Parse(text); err != nil {
+			t.Fatal(err)
+		}
+		if got := ParseCapacity(text); got < len(parsed) || got > len(parsed)*5/4 {
+			t.Errorf("ParseCapacity = %d for a list of %s, which takes %d bytes", got, item, len(parsed))
+		}
+	}
+}

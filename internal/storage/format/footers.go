@@ -16,11 +16,12 @@ import (
 // A parsed footer takes several KiB for each column, which can be far more than the file. So only the most recently
 // opened files keep their footers, and the others parse theirs again when they are read.
 
-// footerBudget is the memory in bytes for the footers of all files that are open, but not being read. Tests override it.
-var footerBudget = 16 << 20
+// footerBudget is the memory in bytes for the footers of all files that are open, but not being read.
+const footerBudget = 16 << 20
 
 // A FooterParser opens one file of a format with Footers. It returns the parts, and an estimate of the bytes that their
-// Read and Declared functions retain. It may be called again for the same file, and its parts have no other functions.
+// Read and Declared functions retain, or 0 to keep them. It may be called again for the same file, and its parts have no
+// other functions.
 type FooterParser func(ctx context.Context, in *File, set *Set) (parts []Part, size int, err error)
 
 // An openedFile reads the parts of a file whose footer may be dropped at any time.
@@ -47,7 +48,9 @@ func (parse FooterParser) Open(ctx context.Context, in *File, set *Set) ([]Part,
 	}
 	f, columns := &openedFile{parse: parse, in: in, set: set}, fileColumns.Share(slices.Clip(parsed[0].Columns))
 	f.recent.Store(&parsed)
-	recentFiles.add(f, size)
+	if size > 0 {
+		recentFiles.add(f, size)
+	}
 	ctx = context.WithoutCancel(ctx)
 	declared := func() ([]coltype.Type, error) {
 		parsed, err := f.parts(ctx, 0)

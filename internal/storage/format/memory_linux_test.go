@@ -3,54 +3,32 @@
 package format_test
 
 import (
+	"archive/tar"
+	"bytes"
+	"compress/gzip"
 	"errors"
 	"fmt"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"strings"
-	"syscall"
 	"testing"
 
+	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/platform/memory"
 	"github.com/shardfeed/shardfeed/internal/storage/format"
+	"github.com/shardfeed/shardfeed/internal/storage/format/all"
 	"github.com/shardfeed/shardfeed/internal/storage/format/csv"
 	"github.com/shardfeed/shardfeed/internal/storage/format/internal/parttest"
 	"github.com/shardfeed/shardfeed/internal/storage/format/json"
+	"github.com/shardfeed/shardfeed/internal/storage/format/webdataset"
 	"github.com/shardfeed/shardfeed/internal/testsupport/long"
+	"github.com/shardfeed/shardfeed/internal/testsupport/memlimit"
 )
-
-const childVariable = "IS_MEMORY_TEST_CHILD"
-
-// limitAddressSpace lowers ulimit -v to extra bytes more than the process uses, until restore is called.
-func limitAddressSpace(t *testing.T, extra uint64) (restore func()) {
-	var pages uint64
-	var old, got syscall.Rlimit
-	_, err := fmt.Sscan(parttest.Content(t, "/proc/self/statm"), &pages)
-	if err := errors.Join(err, syscall.Getrlimit(syscall.RLIMIT_AS, &old)); err != nil {
-		t.Fatal(err)
-	}
-	lower := syscall.Rlimit{Cur: pages*uint64(os.Getpagesize()) + extra, Max: old.Max}
-	if syscall.Setrlimit(syscall.RLIMIT_AS, &lower) != nil || syscall.Getrlimit(syscall.RLIMIT_AS, &got) != nil || got != lower {
-		t.Skip("cannot set ulimit -v, as in an emulator")
-	}
-	return func() {
-		if err := syscall.Setrlimit(syscall.RLIMIT_AS, &old); err != nil {
-			t.Fatal(err)
-		}
-	}
-}
 
 // Inputs that need more memory than ulimit -v leaves cause an error, and are read once the limit is raised.
 func TestInputsThatExceedTheAddressSpace(t *testing.T) {
 	long.Test(t)
-	if os.Getenv(childVariable) == "" { // the heap that other tests leave behind would have room for the inputs
-		limitAddressSpace(t, 1<<30)()
-		child := exec.Command(os.Args[0], "-test.run=^"+t.Name()+"$", "-test.v")
-		child.Env = append(os.Environ(), childVariable+"=1")
-		if output, err := child.CombinedOutput(); err != nil || !strings.Contains(string(output), "--- PASS") {
-			t.Fatalf("%v: %s", err, output)
-		}
+	if memlimit.RunInChild(t) {
 		return
 	}
 	const row = "{\"a\":1}\n"
@@ -80,7 +58,7 @@ func TestInputsThatExceedTheAddressSpace(t *testing.T) {
 		}
 		return parttest.ReadAll(parts)
 	}
-	restore := limitAddressSpace(t, 200<<20)
+	restore := memlimit.Set(t, 200<<20)
 	for _, test := range tests {
 		if _, err := read(test.format, test.file); !errors.Is(err, memory.ErrInsufficient) || !strings.Contains(err.Error(), test.message) {
 			t.Errorf("%s: error = %v, want %q", test.file, err, test.message)
@@ -92,6 +70,74 @@ func TestInputsThatExceedTheAddressSpace(t *testing.T) {
 		if err != nil || len(columns) != test.columns || len(columns[0].Data) != test.size {
 			t.Errorf("%s: got %d columns and error %v after raising the limit", test.file, len(columns), err)
 		}
+	}
+}
+
+// writeSparse writes a file that consists of head and size zeros.
+func writeSparse(t *testing.T, name, head string, size int64) {
+	parttest.Write(t, filepath.Dir(name), filepath.Base(name), head)
+	if err := os.Truncate(name, int64(len(head))+size); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// writeTar writes an archive whose only member consists of size zeros. size must be a multiple of 512.
+func writeTar(t *testing.T, name string, size int64) {
+	var header strings.Builder
+	if err := tar.NewWriter(&header).WriteHeader(&tar.Header{Name: "7.bin", Size: size}); err != nil {
+		t.Fatal(err)
+	}
+	writeSparse(t, name, header.String(), size+1024)
+}
+
+// A row that doesn't fit causes an error in each format, and a smaller one is read under the same limit.
+func TestRowsThatExceedTheAddressSpace(t *testing.T) {
+	if memlimit.RunInChild(t) {
+		return
+	}
+	const small, large = 20 << 20, 512 << 20
+	dir := t.TempDir()
+	in := func(name string) string { return filepath.Join(dir, name) }
+	for name, size := range map[string]int64{"small": small, "large": large} {
+		writeTar(t, in(name+".tar"), size)
+		writeSparse(t, in(name+".npy"), parttest.NPY("'|u1'", fmt.Sprintf("(1, %d)", size), ""), size)
+	}
+	writeTar(t, in("oversized.tar"), format.MaxBlockBytes+512)
+	var zeros bytes.Buffer
+	compressor := gzip.NewWriter(&zeros)
+	_, err := compressor.Write(make([]byte, 1<<20))
+	if err := errors.Join(err, compressor.Close()); err != nil {
+		t.Fatal(err)
+	}
+	parttest.Write(t, dir, "expanding.tar", parttest.Tar("7.bin.gz", strings.Repeat(zeros.String(), large>>20)))
+	formats := map[string]*format.Format{".tar": webdataset.Format, ".npy": all.Lookup("npy")}
+	read := func(name string) (size int, err error) {
+		parts, err := parttest.Open(formats[filepath.Ext(name)], in(name), format.Options{})
+		if err != nil {
+			return 0, err
+		}
+		err = parts[0].Read(t.Context(), func(columns []format.Column) error {
+			size = len(columns[len(columns)-1].Data)
+			return nil
+		})
+		return size, err
+	}
+	defer memlimit.Set(t, 256<<20)()
+	for _, name := range []string{"small.npy", "small.tar"} {
+		if size, err := read(name); size != small || err != nil {
+			t.Errorf("%s: got %d bytes and the error %v, want %d bytes", name, size, err, small)
+		}
+	}
+	for _, name := range []string{"large.npy", "large.tar", "expanding.tar"} {
+		if _, err := read(name); !errors.Is(err, memory.ErrInsufficient) || !strings.Contains(err.Error(), name) {
+			t.Errorf("%s: error = %v, want one about memory that names the file", name, err)
+		}
+	}
+	if _, err := read("oversized.tar"); err == nil || !strings.Contains(err.Error(), "7.bin: the file has 1073742336 bytes") {
+		t.Errorf("error = %v, want the member's name and declared size", err)
+	}
+	if _, err := batch.Heap.Get(large); !errors.Is(err, memory.ErrInsufficient) {
+		t.Errorf("allocating a batch returned the error %v, want one about memory", err)
 	}
 }
 

@@ -144,13 +144,30 @@ func (f *File) ReleaseSchema() {
 
 // SharedFields holds the parsed schema that [File.ShareFields] has seen last.
 type SharedFields struct {
-	fields    share.Last[[]field]
-	topFields share.Last[[]topField]
+	fields      share.Last[[]field]
+	topFields   share.Last[[]topField]
+	conversions share.Last[[]*Conversion]
 }
 
 // ShareFields makes f use the parsed schema in s if it equals its own. SetTrees must not be called afterwards.
 func (f *File) ShareFields(s *SharedFields) {
 	f.fields, f.topFields = s.fields.Share(f.fields), s.topFields.Share(f.topFields)
+}
+
+// ShareConversions makes the packed columns without nulls in values use the conversions in s, if all are equal. Other
+// conversions point into their file.
+func (s *SharedFields) ShareConversions(values []Values) {
+	conversions := make([]*Conversion, len(values))
+	for i := range values {
+		if c := values[i].Conversion; c != nil && c.stride > 0 && c.valueNulls == nil {
+			conversions[i] = c
+		}
+	}
+	for i, c := range s.conversions.Share(conversions) {
+		if c != nil {
+			values[i].Conversion = c
+		}
+	}
 }
 
 // partialColumn accumulates the description of a column while the schema parser descends through its nested types.

@@ -26,6 +26,9 @@ type SharedSchema struct {
 func (t *Table) shareSchema(s *SharedSchema) {
 	t.shards[0].ShareFields(&s.file)
 	t.tableSchema = s.table.Share(t.tableSchema)
+	if len(t.records) == 1 { // a file with more record batches is much larger than its schema
+		s.file.ShareConversions(t.records[0].values)
+	}
 }
 
 // Subtables divides a table into consecutive row ranges.

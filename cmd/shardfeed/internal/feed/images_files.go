@@ -10,6 +10,7 @@ import (
 	"slices"
 
 	"github.com/shardfeed/shardfeed/internal/files/disk"
+	"github.com/shardfeed/shardfeed/internal/platform/memory"
 	"github.com/shardfeed/shardfeed/shards/images"
 	"github.com/shardfeed/shardfeed/shards/images/augment"
 )
@@ -163,6 +164,11 @@ func (s *imageServer) readFile(ctx context.Context, path string, buffer *bytes.B
 	}
 	if !disk.IsFile(info) || info.Size() > largest {
 		return nil, errors.New("the image must be a regular file no larger than 1 GiB")
+	}
+	if int(info.Size()) > buffer.Cap() {
+		if err := memory.Check(info.Size(), 0); err != nil {
+			return nil, err
+		}
 	}
 	buffer.Reset()
 	buffer.Grow(int(info.Size()) + bytes.MinRead)

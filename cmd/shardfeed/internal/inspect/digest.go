@@ -12,6 +12,7 @@ import (
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/cli"
 	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/input"
+	"github.com/shardfeed/shardfeed/internal/platform/memory"
 	"github.com/shardfeed/shardfeed/internal/rows/imagekind"
 	"github.com/shardfeed/shardfeed/internal/storage"
 	"github.com/shardfeed/shardfeed/shards/images"
@@ -80,10 +81,16 @@ func decodeRGB(file []byte) (pixels []byte, size image.Point, err error) {
 		return nil, size, err
 	}
 	d.Width, d.Height = size.X, size.Y
-	pixels = make([]byte, 3*size.X*size.Y)
-	if err = d.Decode(pixels, file, 0, 0); errors.Is(err, imagekind.ErrWouldClip) {
-		d.Type, pixels = batch.Uint16, make([]byte, 2*len(pixels))
-		err = d.Decode(pixels, file, 0, 0)
+	decode := func(n int) (err error) {
+		if pixels, err = memory.Grow([]byte(nil), n); err != nil {
+			return err
+		}
+		pixels = pixels[:n]
+		return d.Decode(pixels, file, 0, 0)
+	}
+	if err = decode(3 * size.X * size.Y); errors.Is(err, imagekind.ErrWouldClip) {
+		d.Type = batch.Uint16
+		err = decode(2 * len(pixels))
 	}
 	return pixels, size, err
 }

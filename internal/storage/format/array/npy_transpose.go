@@ -3,7 +3,9 @@ package array
 import (
 	"errors"
 	"io"
+	"slices"
 
+	"github.com/shardfeed/shardfeed/internal/platform/memory"
 	"github.com/shardfeed/shardfeed/internal/storage/format"
 )
 
@@ -12,7 +14,8 @@ import (
 type transposeReader struct {
 	io.ReaderAt
 	io.Closer
-	itemSize, rows int   // the bytes per value, and the number of rows in the array
+	itemSize, rows int // the bytes per value, and the number of rows in the array
+	rowShape       []int
 	columnIndex    []int // for each value in an output row, the index of the stored column that contains it
 	nextRow        int   // the next row to transpose
 	block          []byte
@@ -35,32 +38,44 @@ func transpose(src io.ReadCloser, itemSize int, shape []int) (io.ReadCloser, err
 
 // newTransposeReader returns a row-major reader for the column-major array in r. Each value occupies itemSize bytes.
 func newTransposeReader(r io.ReaderAt, c io.Closer, itemSize int, shape []int) *transposeReader {
-	t := &transposeReader{ReaderAt: r, Closer: c, itemSize: itemSize, rows: shape[0], columnIndex: []int{0}}
-	if t.rows == 0 {
-		return t
-	}
-	step := 1
-	for _, n := range shape[1:] {
-		var at []int
-		for _, first := range t.columnIndex {
+	return &transposeReader{ReaderAt: r, Closer: c, itemSize: itemSize, rows: shape[0], rowShape: shape[1:]}
+}
+
+// buildIndex sets t.columnIndex.
+func (t *transposeReader) buildIndex() error {
+	index, step := []int{0}, 1
+	for _, n := range t.rowShape {
+		at, err := memory.Grow([]int(nil), len(index)*n)
+		if err != nil {
+			return err
+		}
+		for _, first := range index {
 			for i := range n {
 				at = append(at, first+i*step)
 			}
 		}
-		t.columnIndex, step = at, step*n
+		index, step = at, step*n
 	}
-	return t
+	t.columnIndex = index
+	return nil
 }
 
 // Read implements io.Reader.
-func (t *transposeReader) Read(b []byte) (int, error) {
+func (t *transposeReader) Read(b []byte) (_ int, err error) {
 	if len(t.unread) == 0 {
-		width := t.itemSize * len(t.columnIndex)
-		n := min(t.rows-t.nextRow, max(min(4096, 256*format.BlockBytes/width+1), 16*format.BlockBytes/width))
-		if n == 0 || width == 0 {
+		if t.nextRow == t.rows || slices.Contains(t.rowShape, 0) {
 			return 0, io.EOF
 		}
-		t.block = make([]byte, n*width)
+		if t.columnIndex == nil {
+			if err := t.buildIndex(); err != nil {
+				return 0, err
+			}
+		}
+		width := t.itemSize * len(t.columnIndex)
+		n := min(t.rows-t.nextRow, max(min(4096, 256*format.BlockBytes/width+1), 16*format.BlockBytes/width))
+		if t.block, err = format.ReuseOrReserve(t.block, n*width); err != nil {
+			return 0, err
+		}
 		column := make([]byte, n*t.itemSize)
 		for i, at := range t.columnIndex {
 			if _, err := t.ReadAt(column, int64((at*t.rows+t.nextRow)*t.itemSize)); err != nil {

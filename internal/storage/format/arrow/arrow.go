@@ -71,6 +71,9 @@ func parse(ctx context.Context, in *format.File, set *format.Set) (parts []forma
 	if parts, err = open(ctx, in, set); len(parts) > 0 {
 		size = bytesPerColumn * len(parts[0].Columns)
 	}
+	if in.Size > 16*int64(size) { // opening a large file again would visit all of its record batches
+		size = 0
+	}
 	return parts, size, err
 }
 
