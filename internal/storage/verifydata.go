@@ -216,7 +216,7 @@ func newFileProblem(name string, err error) Problem {
 		return Problem{row.File, -1, fmt.Errorf("row %d: %w", row.Row, row.Err)}
 	}
 	if text, ok := strings.CutPrefix(err.Error(), name+": "); ok {
-		err = errors.New(text)
+		err = format.Mark(errors.New(text), err)
 	}
 	return Problem{name, -1, err}
 }

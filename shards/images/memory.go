@@ -28,12 +28,16 @@ func (c *codec) withMemory(s source, buffers bufferSet, size int, decode func())
 		decode()
 		return nil
 	}
-	done, err := memory.Reserve(int64(max(size, c.reserved[buffers]*5/4)), 0) // a buffer grows by at least a quarter
+	reserve := func(size int) (done func(), err error) {
+		// A decoder has several buffers, and Go rounds the address space for each one up to a multiple of 64 MiB.
+		return memory.Reserve(int64(size+min(size/3, 64<<20)), 0)
+	}
+	done, err := reserve(max(size, c.reserved[buffers]*5/4)) // a buffer grows by at least a quarter
 	if err != nil {
 		// The buffers of earlier images may be in the way.
 		c.jpeg, c.png, c.pix, c.sourceCopy = fastjpeg.Decoder{}, fastpng.Decoder{}, nil, nil
 		clear(c.reserved[:])
-		done, err = memory.Reserve(int64(size), 0)
+		done, err = reserve(size)
 	}
 	if err != nil {
 		return s.wrapMemoryError(err)

@@ -383,7 +383,7 @@ func appendRows(dst, src *batch.Column, size, first, n int) (bytes int, err erro
 	data := src.Data[begin*size : end*size]
 	dst.Rows += n
 	if dst.Data, err = memory.Append(dst.Data, data...); err != nil {
-		return 0, fmt.Errorf("shards: cannot write column %q: %w", src.Name, err)
+		return 0, fmt.Errorf("cannot write column %q: %w", src.Name, err)
 	}
 	return len(data), nil
 }

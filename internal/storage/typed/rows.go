@@ -298,7 +298,7 @@ func (c *Column) inferType(first, end int) (all coltype.Type, err error) {
 	var scratch value.Buffer
 	if slices.ContainsFunc(c.Pieces, func(p Piece) bool { return !p.hasNumbers() }) { // see addRowType
 		if scratch, err = c.newScratch(); err != nil {
-			return all, err
+			return all, fmt.Errorf("column %q: %w", c.Name, err)
 		}
 	}
 	last := Cell{-1, -1}

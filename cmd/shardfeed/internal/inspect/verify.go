@@ -14,6 +14,7 @@ import (
 	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/cli"
 	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/input"
 	"github.com/shardfeed/shardfeed/internal/base/printable"
+	"github.com/shardfeed/shardfeed/internal/platform/memory"
 	"github.com/shardfeed/shardfeed/internal/remote/redact"
 	"github.com/shardfeed/shardfeed/internal/storage"
 )
@@ -30,7 +31,7 @@ index.json, if it exists. A file that other commands cannot read also counts as
 bad. All splits and configs are checked unless you select one. Files that look
 like data but were not read are listed too.
 
-The exit status is 1 if any file is bad.`,
+The exit status is 1 if any file is bad, or is too large for the memory limit.`,
 		Example: `  shardfeed verify data/train data/test
   shardfeed verify photos
   shardfeed verify --json data/train/part-00003.arrow`,
@@ -74,9 +75,14 @@ func verify(cmd *cobra.Command, paths []string, opts storage.Options, asJSON boo
 		bar.Show(cli.Count(images, "image"))
 		return err
 	}
+	var tooLarge []string // the problems of files that don't fit in memory, and so may be intact
 	report := func(p storage.Problem) {
 		bar.Clear()
-		all.Bad++
+		if errors.Is(p.Err, memory.ErrInsufficient) {
+			tooLarge = append(tooLarge, p.String())
+		} else {
+			all.Bad++
+		}
 		p.Err = errors.New(cli.TranslateMessage(cmd, p.Err.Error()))
 		printErr = errors.Join(printErr, show(p))
 	}
@@ -106,6 +112,8 @@ func verify(cmd *cobra.Command, paths []string, opts storage.Options, asJSON boo
 	}
 	verdict := "all good"
 	switch {
+	case len(tooLarge) > 0:
+		return fmt.Errorf("found %s, and could not check %s: %s", cli.Count(all.Bad, "bad file"), cli.Count(len(tooLarge), "file"), tooLarge[0])
 	case all.Bad > 0:
 		return errors.New(cli.Count(all.Bad, "bad file"))
 	case asJSON:
