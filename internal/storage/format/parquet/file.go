@@ -68,7 +68,7 @@ func (f *file) restoreTimeZones(w ipcfile.Whole) {
 
 // parsedSize estimates the memory in bytes that f and its parts take.
 func (f *file) parsedSize() (n int) {
-	const perColumn, perColumnChunk = 5 << 10, 1 << 10
+	const perColumn, perColumnChunk = 8 << 10, 1 << 10
 	for _, pair := range f.meta.KeyValueMetadata {
 		n += 2 * len(pair.Value)
 	}

@@ -19,7 +19,8 @@ const minFileSize = int64(len(magic) + 4 + len(magic))
 
 // readFooter reads the footer of a Parquet file. isPlain is true if the file is known not to be wrapped in gzip or
 // other compression. For a remote file, a valid footer proves this, which saves a request for the start of the file.
-func readFooter(ctx context.Context, in *format.File) (footer *file, isPlain bool, err error) {
+// Before it parses the footer of a local file, readFooter calls wait with its length.
+func readFooter(ctx context.Context, in *format.File, wait func(length int64) error) (footer *file, isPlain bool, err error) {
 	isDownloaded := source.IsRemote(in.Name) || source.MountOf(ctx, in.Name).Bucket
 	if isDownloaded && format.TrimCompression(in.Name) == in.Name {
 		tail, err := source.Footer(ctx, in.File, footerLength)
@@ -39,6 +40,15 @@ func readFooter(ctx context.Context, in *format.File) (footer *file, isPlain boo
 	defer r.Close()
 	if size < minFileSize && format.MatchesMagic(r, magic) {
 		return nil, false, in.Err(errNoFooter)
+	}
+	if !isDownloaded && size >= minFileSize {
+		trailer := make([]byte, 8)
+		if n, err := r.ReadAt(trailer, size-8); n < len(trailer) {
+			return nil, false, in.Err(format.ExplainEOF(err))
+		}
+		if err := wait(footerLength(trailer)); err != nil {
+			return nil, false, err
+		}
 	}
 	if footer, err = openFile(r, size); err != nil {
 		if lacksFooter(r, size) {

@@ -9,6 +9,7 @@ import (
 	"slices"
 
 	"github.com/apache/arrow/go/v15/arrow"
+	"golang.org/x/sync/semaphore"
 
 	"github.com/shardfeed/shardfeed/internal/platform/cores"
 	"github.com/shardfeed/shardfeed/internal/storage/format"
@@ -41,13 +42,28 @@ func openAll(ctx context.Context, set *format.Set) ([]format.Part, error) {
 
 // parse is the format.FooterParser for Parquet files.
 func parse(ctx context.Context, in *format.File, set *format.Set) (parts []format.Part, size int, err error) {
-	footer, plain, err := readFooter(ctx, in)
+	var acquired int64
+	defer func() { bytesInProgress.Release(acquired) }()
+	footer, plain, err := readFooter(ctx, in, func(length int64) error {
+		length = min(length, maxBytesInProgress)
+		if bytesInProgress.Acquire(ctx, length) != nil {
+			return context.Cause(ctx)
+		}
+		acquired = length
+		return nil
+	})
 	if err != nil {
 		return nil, 0, err
 	}
 	parts, err = newParts(ctx, in, set, footer, plain)
 	return parts, footer.parsedSize(), err
 }
+
+// maxBytesInProgress limits the total length of the local footers that are parsed at once. Hundreds of files may be
+// opened concurrently, and parsing a footer briefly takes a hundred times its length in memory.
+const maxBytesInProgress = 128 << 10
+
+var bytesInProgress = semaphore.NewWeighted(maxBytesInProgress)
 
 // newParts returns a part for each row group of a file. The parts retain footer. For plain, see readFooter.
 func newParts(ctx context.Context, in *format.File, set *format.Set, footer *file, plain bool) ([]format.Part, error) {
