@@ -120,15 +120,20 @@ func (s source) libwebpBytes() int {
 	return 4 * s.size.X * s.size.Y
 }
 
+// standardJPEGBytes returns the memory that package image/jpeg takes for s.
+func (s source) standardJPEGBytes() int {
+	samples, _ := jpegLayout(s.file)
+	if s.isCMYK {
+		samples += 4 // the planes are converted to a second image
+	}
+	return int(samples*float64(s.size.X*s.size.Y)) + 2*s.coefficientBytes() // package jpeg has coefficients of 4 bytes
+}
+
 // decodedBytes returns the memory that format.decode takes for s.
 func (s source) decodedBytes() int {
 	pixels := s.size.X * s.size.Y
 	if s.format == jpegFormat {
-		samples, _ := jpegLayout(s.file)
-		if s.isCMYK {
-			samples += 4 // the planes are converted to a second image
-		}
-		return int(samples*float64(pixels)) + 2*s.coefficientBytes() // package jpeg has coefficients of 4 bytes
+		return s.standardJPEGBytes()
 	}
 	size := 4 * pixels
 	if _, isPalette := s.colorModel.(color.Palette); isPalette {

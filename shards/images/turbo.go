@@ -69,7 +69,7 @@ func (c *codec) decodeTurbo(s source, downscale int) (lineReader, error) {
 	if warned {
 		// libjpeg-turbo only warns, whether the file has a few harmless stray bytes or half the image is missing. Use
 		// image/jpeg to tell these cases apart, because it fails only in the second.
-		if err := c.withMemory(s, noBuffers, s.decodedBytes(), func() { _, err = readStandardJPEG(jpeg.Decode, s.file) }); err != nil {
+		if err := c.withMemory(s, noBuffers, s.standardJPEGBytes(), func() { _, err = readStandardJPEG(jpeg.Decode, s.file) }); err != nil {
 			return nil, err
 		}
 	}
