@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"runtime"
 	"slices"
@@ -115,6 +116,14 @@ func TestMissingSmallFileLosesOnlyItsOwnRows(t *testing.T) {
 
 // With SkipBad, each small file of an index is a separate chunk. The chunks share their schema, but not their nulls.
 func TestSeparateSmallChunksShareTheirSchema(t *testing.T) {
+	if os.Getenv("IS_HEAP_TEST_CHILD") == "" { // the goroutines of other tests would change the size of the heap
+		child := exec.Command(os.Args[0], "-test.run=^"+t.Name()+"$", "-test.v")
+		child.Env = append(os.Environ(), "IS_HEAP_TEST_CHILD=1")
+		if output, err := child.CombinedOutput(); err != nil || !strings.Contains(string(output), "--- PASS") {
+			t.Fatalf("%v: %s", err, output)
+		}
+		return
+	}
 	const numFiles, numColumns, withNull = 40, 300, 17
 	names := make([]string, numColumns)
 	for i := range names {
@@ -151,7 +160,9 @@ func TestSeparateSmallChunksShareTheirSchema(t *testing.T) {
 		return int64(stats.HeapAlloc)
 	}
 	before := heapAfterRows(0, 1)
-	if perColumn := (heapAfterRows(1, numFiles) - before) / numFiles / numColumns; perColumn > 500 {
+	perColumn := (heapAfterRows(1, numFiles) - before) / numFiles / numColumns
+	t.Logf("%d bytes per column", perColumn)
+	if perColumn > 500 {
 		t.Errorf("each column of each file takes %d bytes, want at most 500", perColumn)
 	}
 }
