@@ -10,6 +10,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/shardfeed/shardfeed/internal/rows/fingerprint"
 	"github.com/shardfeed/shardfeed/internal/storage"
 )
 
@@ -36,6 +37,7 @@ func TestPatternHasTheClassesOfItsDirectory(t *testing.T) {
 		{shifts, "{cat,dog}", "*", classResult{6, "cat=0 dog=1", true}},
 		{photos("release/photos/oak", "release/photos/yew"), "**/*.jpg", "", classResult{4, "oak=0 yew=1", false}},
 		{photos("a/train/cat", "b/train/dog"), "*/train", "*", classResult{4, "cat=0 dog=1", false}},
+		{photos("train/ant/images", "train/bee/images", "val/images"), "val/*/*.jpg", "", classResult{2, "", false}},
 		{photos("val"), "**/*.jpg", "", classResult{2, "", false}},
 	} {
 		checkClasses(t, inDirectory(t, c.files)+"/"+c.path, storage.Options{Split: c.split}, c.want)
@@ -54,6 +56,29 @@ func TestLinksSelectInnerClasses(t *testing.T) {
 	checkClasses(t, links, storage.Options{}, classResult{6, "abbey=0 alley=1 bar=2", false})
 }
 
+func TestPatternWarnsIfItsClassesShareSubdirectories(t *testing.T) {
+	dir := inDirectory(t, photos("art/dog", "art/horse", "sketch/dog", "sketch/horse"))
+	for path, want := range map[string]int{"{art,sketch}": 1, "": 0, "art/*": 0} {
+		var warnings []string
+		mustOpen(t, dir+"/"+path, storage.Options{Cache: t.TempDir(), Warn: func(message string) { warnings = append(warnings, message) }})
+		if len(warnings) != want || want > 0 && !strings.Contains(warnings[0], "concatenate the datasets") {
+			t.Errorf("%q: got the warnings %q, want %d", path, warnings, want)
+		}
+	}
+}
+
+func TestCorrectionsInsideZipArchivesApplyToLaterStates(t *testing.T) {
+	for split, files := range map[string]tree{
+		"val": photos("train/ant", "train/bee", "val/images"),
+		"":    photos("cat", "dog").with("preview.jpg", fakeJPEG("preview")),
+	} {
+		corrections := mustOpen(t, inZip(t, files), storage.Options{Cache: t.TempDir(), Split: split, Warn: func(string) {}}).Traits().Corrections
+		if len(fingerprint.CorrectionsAfterV13(corrections)) != 1 {
+			t.Errorf("split %q: got the corrections %q", split, corrections)
+		}
+	}
+}
+
 func TestWrapperOfAHeldOutSplitIsNoClass(t *testing.T) {
 	for wrapper, split := range map[string]string{"val/images": "val", "test/test": "test", "seg_test/seg_test": "seg_test"} {
 		training := strings.NewReplacer("val", "train", "test", "train").Replace(split)
@@ -62,7 +87,7 @@ func TestWrapperOfAHeldOutSplitIsNoClass(t *testing.T) {
 		checkClasses(t, dir+"/"+split, storage.Options{}, classResult{2, "", split == "val"})
 		checkClasses(t, dir, storage.Options{Split: "train"}, classResult{4, "ant=0 bee=1", false})
 	}
-	checkClasses(t, inDirectory(t, photos("train/good", "test/cracked")), storage.Options{Split: "test"}, classResult{2, "cracked=1", false})
+	checkClasses(t, inDirectory(t, photos("train/text", "test/photo")), storage.Options{Split: "test"}, classResult{2, "photo=1", false})
 	checkClasses(t, inDirectory(t, photos("train/images", "val/images")), storage.Options{Split: "val"}, classResult{2, "images=0", false})
 }
 
@@ -85,6 +110,8 @@ func TestSamplesWithoutAClassAreRefused(t *testing.T) {
 	checkHeldOutCases(t, []heldOutCase{
 		{files: fruits, split: "test", err: "in no class directory", rows: "2:pear1"},
 		{files: fruits, split: "train", rows: "0:apple0 1:pear1"},
+		{files: fruits + " Test/pear/1.png Test/pear/2.png Test/apple/0.png Test/apple/1.png", split: "test", err: "in no class directory"},
+		{files: "extra/0.png 0.png 1.png 2.png 3.png 4.png", err: `\); to read all samples without labels`},
 		{files: "cat/0.png dog/0.png 0.png 1.png 2.png 3.png", err: "4 samples are in no class directory", rows: "0:cat0 1:dog1"},
 	})
 	loose := photos("thumbnails").with("a.jpg", fakeJPEG("a"), "b.jpg", fakeJPEG("b"), "c.jpg", fakeJPEG("c"))
@@ -128,10 +155,44 @@ func TestStrayKeywordsDoNotDiscardMostFiles(t *testing.T) {
 		{files: articles + "train.csv", split: "train", err: "only 1 of the 7 files", rows: "0 1 2 3 4 5 6"},
 		{files: articles + "train.csv", err: "only 1 of the 7 files", rows: "0 1 2 3 4 5 6"},
 		{files: articles + "loans_train.csv loans_test.csv", split: "train", rows: "6"},
-		{files: "reviews.csv val.csv test.csv", err: "belong to no split", rows: "0"},
 		{files: "reviews.csv val.csv test.csv", split: "train", err: "belong to no split", rows: "0"},
+		{files: "train/0.csv holdback/" + strings.Join(strings.Fields(articles), " holdback/"), split: "train", err: "only 1 of the 7", rows: "0"},
+		{files: "cat/0.png te,t/0.png test/0.png", err: "move them into a directory"}, // the pattern te?t would select test too
 		{files: "train/a/0.png unlabeled/0.png unlabeled/1.png", split: "train", rows: "0:a0"},
 	})
+}
+
+func TestLargeTrainingFileBesideBenchmarksOpens(t *testing.T) {
+	files := tree{"train.csv": "n\n" + strings.Repeat("1\n", 50)}
+	for i, name := range strings.Fields("algebra geometry logic olympiad") {
+		files[name+".csv"] = fmt.Sprint("n\n", i, "\n")
+	}
+	checkClasses(t, inDirectory(t, files), storage.Options{Split: "train"}, classResult{rows: 50})
+}
+
+func TestNumbersInTextFilesRemainText(t *testing.T) {
+	table := mustOpen(t, inDirectory(t, tree{"a.txt": "1\n2\n", "b.txt": "3\n"}), storage.Options{Cache: t.TempDir()})
+	if name := table.Columns()[0].Name; name != "text" {
+		t.Errorf("the column is %q, want text", name)
+	}
+}
+
+func TestSplitColumnIsFoundInALaterFile(t *testing.T) {
+	files := tree{"a.csv": "n,m,k\n1,1,1\n", "b.csv": "n,m,k,split\n2,2,2,test\n"}
+	classError(t, inDirectory(t, files), storage.Options{Split: "train"}, "in the column split")
+}
+
+func TestSplitThatSharedMetadataOmitsIsNotLost(t *testing.T) {
+	dir := inDirectory(t, photos("train", "test").with("metadata.csv", "file_name,n\ntrain/0.jpg,0\ntrain/1.jpg,1\n"))
+	classError(t, dir, storage.Options{Split: "all"}, "open each split separately")
+	checkClasses(t, dir, storage.Options{Split: "train"}, classResult{2, "", true})
+	checkClasses(t, dir, storage.Options{Split: "test"}, classResult{rows: 2})
+}
+
+func TestAdviceForMixedFormatsKeepsTheMetadata(t *testing.T) {
+	files := photos("a", "b").with("patients.csv", "id,age\n1,2\n", "metadata.csv", "file_name,n\na/0.jpg,0\na/1.jpg,0\nb/0.jpg,1\n")
+	message := classError(t, inDirectory(t, files), storage.Options{}, "(5 of the 6 files)")
+	checkClasses(t, quoted(t, `such as '(.*?)'`, message), storage.Options{}, classResult{rows: 3})
 }
 
 func TestAdviceForMixedFormatsSelectsTheData(t *testing.T) {

@@ -114,7 +114,7 @@ func TestCopiesAreRefused(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			dir, opts := filepath.ToSlash(inDirectory(t, c.files)), storage.Options{Split: c.split}
 			message := refusalOf(t, dir, opts, "is a copy of")
-			opening := regexp.MustCompile(`; open '(.*?)' instead`).FindStringSubmatch(message)
+			opening := regexp.MustCompile(`; open '(.*?)' \(\d+ of the \d+ files\) instead`).FindStringSubmatch(message)
 			if opening != nil {
 				expectRowCount(t, opening[1], opts, c.rows)
 			}

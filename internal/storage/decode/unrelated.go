@@ -123,7 +123,8 @@ func (s *Schemas) Compare() (doubt *format.Doubt, warning string) {
 		wide := widestFirst[0]
 		for _, pair := range [][2]fileSchema{{narrow, wide}, {wide, narrow}} {
 			if part, other := pair[0], pair[1]; part.lacksHeaderOf(other) {
-				cause := fmt.Sprintf("%s seems to be a part that lacks the header row of %s", part.file, other.file)
+				cause := fmt.Sprintf("%s seems to be a part that lacks the header row of %s, because its columns are %.40q instead of %.40q",
+					part.file, other.file, part.columnsNotIn(other, 10), other.columnsNotIn(part, 10))
 				return &format.Doubt{Cause: cause, Advice: "add that header to every part, or open the files separately if they are different tables"}, ""
 			}
 		}
@@ -159,7 +160,7 @@ func (s fileSchema) series() string {
 // named f0, f1 and so on, or after the values in its first row.
 func (s fileSchema) lacksHeaderOf(other fileSchema) bool {
 	isText := format.HasSuffix(s.file, []string{".csv", ".tsv", ".txt"})
-	if !isText || len(s.names) != len(other.names) || len(s.columnsNotIn(other, len(s.names))) < len(s.names) {
+	if !isText || slices.EqualFunc(s.names, other.names, strings.EqualFold) || len(s.names) != len(other.names) || len(s.columnsNotIn(other, len(s.names))) < len(s.names) {
 		return false
 	}
 	return s.names[0] == "f0" || other.names[0] != "f0" && s.series() == other.series()

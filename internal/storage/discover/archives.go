@@ -63,9 +63,7 @@ func (s *search) searchMembers(ctx context.Context, d *Found, splits splitFiles,
 	if !isDefault {
 		d.Members, d.Classes = members, classes
 	}
-	if d.OtherSamples != nil {
-		format.NoteCorrectionAfterV13(ctx, sharedMetadataCorrection)
-	} else if !hasSameRows {
+	if !hasSameRows {
 		format.NoteCorrection(ctx, "a zip archive now has the same files, splits and class numbers as its unpacked directory")
 	}
 	return err

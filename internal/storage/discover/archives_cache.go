@@ -32,11 +32,8 @@ type memberSelection struct {
 // selectMembers sets d.Members and d.Classes for the zip archives in d.Files. splits contains the splits of the archives
 // themselves. unknownSplit is the error for Options.Split if it is none of them, and can only be inside the archives.
 func (s *search) selectMembers(ctx context.Context, d *Found, splits splitFiles, unknownSplit error) error {
-	others, size := s.findOtherSplits(ctx, splits), int64(0)
-	for _, f := range d.Files {
-		size += f.Size
-	}
-	if s.Verifying || size < minCachedArchiveBytes {
+	others := s.findOtherSplits(ctx, splits)
+	if s.Verifying || totalSize(d.Files) < minCachedArchiveBytes {
 		return s.searchMembers(ctx, d, splits, others, unknownSplit)
 	}
 	var fresh *memberSelection

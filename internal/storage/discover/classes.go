@@ -238,6 +238,9 @@ func (s *search) findClasses(ctx context.Context, d *Found, splits splitFiles, d
 	return found
 }
 
+// mediaWords are the names of directories that say only what kind of samples they contain.
+var mediaWords = strings.Fields("audio clips img imgs photos videos wav wavs")
+
 // dropWrapperClass removes the class of a held-out split's samples if they all lie in one directory that the training split
 // lacks, and that has a generic name such as images, or the name of its parent. It reports whether it has done so.
 func dropWrapperClass(samples []source.File, classes map[string]class, training map[string]bool) bool {
@@ -245,7 +248,7 @@ func dropWrapperClass(samples []source.File, classes map[string]class, training 
 		return false
 	}
 	only := classes[samples[0].Name]
-	isGeneric := splitname.Topic(only.name) == "" && len(splitname.Words(only.name)) > 0 || format.IsImageDir(only.name)
+	isGeneric := splitname.Topic(only.name) == "" && len(splitname.Words(only.name)) > 0 || slices.Contains(mediaWords, strings.ToLower(only.name))
 	isOther := func(f source.File) bool { return classes[f.Name] != only }
 	if !isGeneric && only.name != path.Base(only.root) || hasInAnyForm(training, only.name) || slices.ContainsFunc(samples, isOther) {
 		return false

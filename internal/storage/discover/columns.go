@@ -76,8 +76,6 @@ func (s *search) doubtOutsidePaths(ctx context.Context, d *Found) {
 	}
 }
 
-const sharedMetadataCorrection = "a split now gets its rows from the metadata file that lists its samples"
-
 // addSharedMetadata returns the selected samples with the metadata files that list some of them, if those belong to no
 // split. It then also sets d.OtherSamples. config contains the files of all splits.
 func (s *search) addSharedMetadata(ctx context.Context, d *Found, selected, config []source.File, splits splitFiles) []source.File {
@@ -88,9 +86,26 @@ func (s *search) addSharedMetadata(ctx context.Context, d *Found, selected, conf
 	names, added := slices.Sorted(maps.Keys(isSelected)), []source.File(nil)
 	for _, table := range folder.MetadataFiles(unassigned) {
 		dir, _ := path.Split(table.Name)
-		isListed := func(name string) bool { return isSelected[dir+folder.CleanPath(name)] && format.IsMediaFile(name) }
-		if s.findText(ctx, Found{Files: []source.File{table}}, format.Wanted{format.FileName}, strings.Join(names, "\n"), isListed) == "" {
+		var unlisted []string
+		isUsed := false
+		for _, split := range splits.names() {
+			if files := splits[split]; isSelected[files[0].Name] {
+				inSplit := filelist.AddNames(nil, files)
+				isListed := func(name string) bool { return inSplit[dir+folder.CleanPath(name)] && format.IsMediaFile(name) }
+				if s.findText(ctx, Found{Files: []source.File{table}}, format.Wanted{format.FileName}, strings.Join(namesOf(files), "\n"), isListed) != "" {
+					isUsed = true
+				} else if filelist.WithPrefix(files, dir) != nil {
+					unlisted = append(unlisted, split)
+				}
+			}
+		}
+		if !isUsed {
 			continue
+		} else if unlisted != nil {
+			s.doubt(format.Doubt{
+				Cause:  fmt.Sprintf("%s lists no sample of the splits %q, so they would have no rows", table.Name, unlisted),
+				Advice: "open each split separately",
+			})
 		}
 		added = append(added, table)
 		for _, other := range format.FilterByName(filelist.ExcludeNames(filelist.WithPrefix(config, dir), isSelected), format.IsMediaFile) {
@@ -105,6 +120,6 @@ func (s *search) addSharedMetadata(ctx context.Context, d *Found, selected, conf
 		return selected
 	}
 	d.OtherSamples = slices.Compact(slices.Sorted(slices.Values(d.OtherSamples)))
-	format.NoteCorrectionAfterV13(ctx, sharedMetadataCorrection)
+	format.NoteCorrectionAfterV13(ctx, "a split now gets its rows from the metadata file that lists its samples")
 	return source.Sorted(slices.Concat(selected, added, format.FilterByName(unassigned, format.IsMediaFile))) // the latter may be masks
 }

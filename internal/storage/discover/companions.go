@@ -73,9 +73,14 @@ func (s *search) doubtHiddenMedia(ctx context.Context, f *format.Format, read, s
 	if !f.IsTable() || s.Format.Format != "" || len(read) == 0 || len(clips) < len(read) {
 		return
 	}
-	if _, hasReadme := s.lookupFile("README.md"); len(clips) == 1 || hasReadme && len(clips) <= maxExamples {
+	if len(clips) <= maxExamples {
+		_, hasReadme := s.lookupFile("README.md")
+		nameOf := path.Base
+		if len(clips) > 1 && !hasReadme { // a table may list its clips without their extension
+			nameOf = func(name string) string { return format.TrimExt(path.Base(name)) }
+		}
 		head, _ := format.Head(ctx, read[0]) // runSearch reports a storage failure
-		if !slices.ContainsFunc(clips, func(clip source.File) bool { return bytes.Contains(head, []byte(path.Base(clip.Name))) }) {
+		if !slices.ContainsFunc(clips, func(clip source.File) bool { return bytes.Contains(head, []byte(nameOf(clip.Name))) }) {
 			return // the clips merely illustrate the table
 		}
 	}

@@ -186,16 +186,26 @@ func (g splitGuess) mayAllBeTraining() bool {
 	return !g.isUnambiguous && slices.Equal(g.names, []string{"train"}) && slices.ContainsFunc(g.unassigned, isPeer)
 }
 
-// omitsMostData reports whether the training split of g has no held-out counterpart, and omits most of the files, although
-// their names suggest nothing but data.
-func (g splitGuess) omitsMostData(relPaths []string) bool {
-	if g.counts["train"] == 0 || 2*len(g.unassigned) <= len(relPaths) || g.rule.hasPair(relPaths) {
+// omitsMostData reports whether the training split of g has no held-out counterpart, and omits most of the files and bytes,
+// although their names suggest nothing but data.
+func (s *search) omitsMostData(g splitGuess, data dataListing) bool {
+	if g.counts["train"] == 0 || 2*len(g.unassigned) <= len(data.relPaths) || g.rule.hasPair(data.relPaths) {
+		return false
+	}
+	if 2*totalSize(s.filesOfSplit(data, g.rule, "train")) > totalSize(data.read) { // one large file beside small benchmarks
 		return false
 	}
 	isNoPeer := func(rel string) bool {
 		return isCompanion(rel) || hasHeldOutWord(rel) || hasNonClassWord(path.Dir(rel))
 	}
-	return 2*len(slices.DeleteFunc(slices.Clone(g.unassigned), isNoPeer)) > len(relPaths)
+	return 2*len(slices.DeleteFunc(slices.Clone(g.unassigned), isNoPeer)) > len(data.relPaths)
+}
+
+func totalSize(files []source.File) (bytes int64) {
+	for _, f := range files {
+		bytes += f.Size
+	}
+	return bytes
 }
 
 // hasHeldOutWord reports whether rel contains a word such as testset, holdout or held_out.
@@ -270,7 +280,7 @@ func (s *search) doubtSelection(g splitGuess, data dataListing) error {
 		return nil
 	}
 	advice := s.advisePattern("the split's files", selected, "move them into a directory of their own, and open that")
-	if isRequested("train") && format.IsSmallMinority(len(selected), len(data.relPaths)) {
+	if isRequested("train") && format.IsSmallMinority(len(selected), len(data.relPaths)) && !hasTrainingDir(data.relPaths) {
 		if quoted, ok := s.suggestPattern(s.filesNotHeldOut(data, g.rule)); ok {
 			advice = fmt.Sprintf(`to read all files but those named like held-out data, open %s with Options.Split "*"; %s`, quoted, advice)
 		} else {

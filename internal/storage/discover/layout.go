@@ -127,7 +127,7 @@ func (s *search) inferSplits(ctx context.Context, files []source.File, dir strin
 		return nil, err
 	case len(guess.names) > 0 && !isOrdinary:
 		readsTraining := slices.Equal(s.requestedSplits(guess), []string{"train"}) && (s.isDir || s.selectsSplits())
-		if data.filePerSample && mayOmitClasses(guess, data.relPaths) || readsTraining && guess.omitsMostData(data.relPaths) {
+		if data.filePerSample && mayOmitClasses(guess, data.relPaths) || readsTraining && s.omitsMostData(guess, data) {
 			if err := s.doubtSelection(guess, data); err != nil {
 				return nil, err
 			}
@@ -241,7 +241,8 @@ func (s *search) improveGuess(g splitGuess, data dataListing) (better splitGuess
 // beside files that belong to no split.
 func (s *search) checkUnassigned(g splitGuess, data dataListing) error {
 	isData := func(rel string) bool { return !isCompanion(rel) }
-	mayBeTraining := g.counts["train"] == 0 && s.isDir && slices.ContainsFunc(g.unassigned, isData) && keywords[cmp.Or(s.Split, "train")] == "train"
+	mayBeTraining := g.counts["train"] == 0 && s.isDir && slices.ContainsFunc(g.unassigned, isData) &&
+		(keywords[s.Split] == "train" || s.Split == "" && data.filePerSample)
 	if !mayBeTraining && (s.Split != "" || len(g.names) != 1 || g.unassigned == nil) {
 		return nil
 	}

@@ -62,7 +62,8 @@ func (g *archiveGroup) search(ctx context.Context, outer *search, split string, 
 		}
 		g.found = found[0]
 		for _, message := range warnings() {
-			if _, isCorrection := format.CutCorrection(message); !isCorrection { // selectMembers compares the rows itself
+			// selectMembers itself compares the rows with those of v0.12.0.
+			if _, isCorrection := format.CutCorrection(message); !isCorrection || format.IsCorrectionAfterV13(message) {
 				format.Warn(ctx, message)
 			}
 		}

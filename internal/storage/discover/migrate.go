@@ -73,12 +73,11 @@ func (c classSets) noteClutterClasses(ctx context.Context, classes []string) {
 // noteClassCorrections records a correction, and returns true, if v0.13.0 found other classes for the files of d. For a
 // pattern, it searched below each match. If that gives the same classes, found keeps the listed files, and so its cache key.
 func (s *search) noteClassCorrections(ctx context.Context, d *Found, found *classSets, classes []string, splits int) bool {
-	if found.hasWrappedSplit {
-		format.NoteCorrectionAfterV13(ctx, "the only directory of a split, such as val/images, is no class if training lacks it")
-		return true
-	}
 	if s.isDir || !s.isOneSplit() {
-		return false
+		if found.hasWrappedSplit {
+			format.NoteCorrectionAfterV13(ctx, "the only directory of a split, such as val/images, is no class if training lacks it")
+		}
+		return found.hasWrappedSplit
 	}
 	before := folder.ClassesFromPaths(d.Format.RowFiles(d.Files))
 	after := make([]string, len(before))
@@ -89,8 +88,24 @@ func (s *search) noteClassCorrections(ctx context.Context, d *Found, found *clas
 		found.files = d.Files
 		return false
 	}
+	if inner := repeatedClasses(before, after); len(inner) > 1 {
+		format.Warn(ctx, fmt.Sprintf("%s: the classes are the outer directories, such as %q, and not their subdirectories, such as %q; "+
+			"to get those, open each outer directory by itself, and concatenate the datasets", s.path, classes[0], inner[0]))
+	}
 	format.NoteCorrectionAfterV13(ctx, "a pattern now has the same classes as its directory")
 	return true
+}
+
+// repeatedClasses returns the sorted names in inner whose samples have several classes in outer.
+func repeatedClasses(inner, outer []string) []string {
+	outerOf, repeated := map[string]string{}, map[string]bool{}
+	for i, name := range inner {
+		if other, seen := outerOf[name]; seen && other != outer[i] && name != "" {
+			repeated[name] = true
+		}
+		outerOf[name] = outer[i]
+	}
+	return slices.Sorted(maps.Keys(repeated))
 }
 
 // noteOtherSelection records a correction if Options.Split selects different rows or labels from after than from before.

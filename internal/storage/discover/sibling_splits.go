@@ -91,6 +91,10 @@ func (e pathElement) listSiblingSplits(ctx context.Context, f *format.Format) ([
 		return found, failure
 	}
 	training, failure := list(e.trainingNames(), true)
+	if len(training) == 0 && failure == nil && e.rest != "/" && e.isNamedLikeSplit() { // a pattern may fit only the depth of this split
+		e.rest = "/"
+		training, failure = list(e.trainingNames(), true)
+	}
 	if len(training) > 0 {
 		failure = nil
 	} else if !e.isNamedLikeSplit() && source.IsRemote(e.parent) { // a bucket may deny access to a name that does not exist

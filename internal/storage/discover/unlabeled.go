@@ -41,15 +41,19 @@ func (s *search) checkUnlabeled(ctx context.Context, d *Found, found classSets) 
 	labeled := filelist.ExcludeNames(d.Files, filelist.AddNames(nil, found.unlabeled))
 	samples := d.Format.RowFiles(found.unlabeled)
 	const minStrays, samplesPerStray = 3, 100
-	areFew := len(samples) <= max(minStrays, len(labeled)/samplesPerStray) && len(samples) < len(labeled)
-	if areFew && !found.hasUnlabeledDir {
+	areFew := len(samples) <= max(minStrays, len(labeled)/samplesPerStray) && format.IsSmallMinority(len(samples), len(samples)+len(labeled))
+	if areFew && len(d.Classes) > 1 && !found.hasUnlabeledDir {
 		d.Files, s.unread = labeled, slices.Concat(s.unread, source.Sorted(found.unlabeled))
 		format.NoteCorrectionAfterV13(ctx, "a stray file beside the classes is no longer a row")
 	} else if s.Columns == nil || slices.Contains(s.Columns, "label") {
+		advice := "to read all samples without labels, omit label from Options.Columns"
+		if !format.IsSmallMinority(len(labeled), len(d.Files)) {
+			advice = s.advisePattern("the samples with a class", labeled, "move the others away") + "; " + advice
+		}
 		s.doubt(format.Doubt{
 			Cause:  fmt.Sprintf("%s: %d samples are in no class directory, although the others are, so they would have no label", s.path, len(samples)),
 			Files:  namesOf(samples),
-			Advice: s.advisePattern("the samples with a class", labeled, "move the others away"),
+			Advice: advice,
 		})
 	}
 }

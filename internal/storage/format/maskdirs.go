@@ -49,8 +49,8 @@ func FindMaskDirs(
 	return images, masks, found
 }
 
-// IsImageDir reports whether a directory's name suggests a model's input images, as JPEGImages does.
-func IsImageDir(name string) bool { return imageDirPattern().MatchString(name) }
+// isImageDir reports whether a directory's name suggests a model's input images, as JPEGImages does.
+func isImageDir(name string) bool { return imageDirPattern().MatchString(name) }
 
 // isMaskDir reports whether a directory's name suggests the masks or labels of images in another directory.
 func isMaskDir(name string) bool {
@@ -123,7 +123,7 @@ func groupByDirName(files []source.File, relPath func(source.File) string, depth
 func findMasksAmong(dirs []*NamedDir, areArrays bool) (images, masks *NamedDir, found bool) {
 	mayContainImages := func(dir, masks *NamedDir) bool {
 		isSplitWithMasks := splitname.HasAny(dir.Name) && (strings.HasPrefix(masks.Name, dir.Name) || hasMaskWord(masks.Name)) // train and annotations
-		return !isMaskDir(dir.Name) && (areArrays || isSplitWithMasks || IsImageDir(dir.Name))
+		return !isMaskDir(dir.Name) && (areArrays || isSplitWithMasks || isImageDir(dir.Name))
 	}
 	for _, masks := range dirs {
 		for _, images := range dirs {

@@ -19,6 +19,11 @@ func NoteCorrectionAfterV13(ctx context.Context, reason string) {
 	NoteCorrection(ctx, fingerprint.AfterV13+reason)
 }
 
+// IsCorrectionAfterV13 reports whether message comes from NoteCorrectionAfterV13.
+func IsCorrectionAfterV13(message string) bool {
+	return strings.HasPrefix(message, traits.CorrectionPrefix+fingerprint.AfterV13)
+}
+
 // CutCorrection returns the reason that was passed to NoteCorrection. ok is false if message is a warning.
 func CutCorrection(message string) (reason string, ok bool) {
 	return strings.CutPrefix(message, traits.CorrectionPrefix)

@@ -10,8 +10,10 @@ import (
 )
 
 // FindText returns the first text that match accepts in the columns opts.Wanted of files, or "" if there is none in about
-// maxRows rows. It gives up if the first rows have no text in those columns, and skips bad rows.
+// maxRows rows. It leaves a file whose first rows have no text in those columns, and gives up after a few such files.
+// It skips bad rows.
 func (f *Format) FindText(ctx context.Context, files []source.File, opts Options, maxRows int, match func(string) bool) (found string, err error) {
+	const maxFilesWithoutText = 4
 	plan, hasText := &Plan{Only: map[string]bool{}, First: opts.Wanted[0]}, false // other JSON keys may be irregular
 	for _, name := range opts.Wanted {
 		plan.Only[name] = true
@@ -30,11 +32,17 @@ func (f *Format) FindText(ctx context.Context, files []source.File, opts Options
 		return nil
 	}
 	var parts []Part
-	for i := 0; i < len(files) && err == nil; i++ {
+	for i, withoutText := 0, 0; i < len(files) && err == nil; i++ {
+		hasText = false
 		parts, err = f.Parts(ctx, &Set{Files: files[i : i+1], Options: opts, Mode: Mode{Plan: plan, Skip: func(*RowError) error { return nil }}})
 		for k := 0; k < len(parts) && err == nil; k++ {
 			for err = ErrAgain; errors.Is(err, ErrAgain); {
 				err = parts[k].Read(ctx, search)
+			}
+		}
+		if !hasText && errors.Is(err, errSearchComplete) {
+			if withoutText++; withoutText < maxFilesWithoutText {
+				err = nil
 			}
 		}
 	}

@@ -28,8 +28,9 @@ func TryPattern(pattern string, listing []source.File) (selected []source.File, 
 	return selected, fmt.Sprintf("'%s' (%d of the %d files)", pattern, len(selected), len(listing))
 }
 
-// SuggestByExt returns a pattern for the extensions of files, which are some of listing, as TryPattern quotes it.
-func SuggestByExt(files, listing []source.File) string {
+// SuggestByExt returns a pattern for the extensions of files, which are some of listing, as TryPattern quotes it. The pattern
+// also selects each of named.
+func SuggestByExt(files, listing []source.File, named ...source.File) string {
 	exts := map[string]bool{}
 	for _, f := range files {
 		exts[strings.TrimPrefix(path.Ext(f.Name), ".")] = true
@@ -37,6 +38,9 @@ func SuggestByExt(files, listing []source.File) string {
 	pattern := GlobPattern(files)
 	if len(exts) > 1 && !exts["gz"] && !exts["zst"] {
 		pattern = TrimExt(pattern) + ".{" + strings.Join(slices.Sorted(maps.Keys(exts)), ",") + "}"
+	}
+	for _, f := range named {
+		pattern = "{" + f.Name + "," + pattern + "}"
 	}
 	_, quoted := TryPattern(pattern, listing)
 	return quoted

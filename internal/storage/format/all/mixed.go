@@ -82,12 +82,14 @@ func areCachesOf(files, images []source.File) bool {
 }
 
 // suggestPattern returns a pattern for files, which are those among all in format f, as a message quotes it. For images, it
-// includes their captions.
+// includes their captions and their metadata file.
 func suggestPattern(ctx context.Context, all []source.File, f *format.Format, files []source.File) string {
-	if f.ImageFolder {
-		files = f.Select(ctx, all, files)
+	if !f.ImageFolder {
+		return format.SuggestByExt(files, all)
 	}
-	return format.SuggestByExt(files, all)
+	isMetadata := func(name string) bool { return isSidecar(f, name) }
+	images := f.Select(ctx, all, slices.DeleteFunc(slices.Clone(files), func(file source.File) bool { return isMetadata(file.Name) }))
+	return format.SuggestByExt(images, all, format.FilterByName(all, isMetadata)...)
 }
 
 // hasMoreData reports whether the total size of the files in a exceeds that of b, ignoring metadata directories.

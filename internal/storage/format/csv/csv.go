@@ -63,16 +63,23 @@ var ByContent = &format.Format{
 // table by chance.
 func rejectPlainText(ctx context.Context, _, files []source.File) []source.File {
 	first := files[:min(len(files), 10)]
-	prose := 0
+	prose, tables, numberLists := 0, 0, 0
 	for _, f := range first {
 		head, err := format.Head(ctx, f) // discover.Find reports a storage failure
 		if err != nil || len(head) == 0 {
 			continue
 		}
-		hasOnlyNumbers := len(bytes.Trim(head, "0123456789+-. \t\r\n")) == 0 // like the targets beside a table of features
-		if text.Format.HasSuffix(f.Name) && !looksLikeTable(head) && !hasOnlyNumbers {
+		switch {
+		case !text.Format.HasSuffix(f.Name) || looksLikeTable(head):
+			tables++
+		case len(bytes.Trim(head, "0123456789+-. \t\r\n")) == 0:
+			numberLists++
+		default:
 			prose++
 		}
+	}
+	if tables == 0 { // beside a table of features, a list of numbers contains its targets
+		prose += numberLists
 	}
 	if 2*prose > len(first) {
 		return nil
