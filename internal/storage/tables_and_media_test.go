@@ -91,6 +91,7 @@ func TestTablesThatHideNoClips(t *testing.T) {
 	checkIntegers(t, inDirectory(t, clips.with("train.tsv", train)), trainSplit, "n", 5, 6)
 	checkIntegers(t, inDirectory(t, clips.with("scores.csv", "n\n1\n", "README.md", "# Listen\n")), storage.Options{}, "n", 1)
 	checkIntegers(t, inDirectory(t, tree{"scores.csv": "n\n1\n", "demo.mp4": "a"}), storage.Options{}, "n", 1)
+	checkIntegers(t, inDirectory(t, tree{"scores.csv": "n\n1\n", "demo/good.mp4": "a", "demo/bad.mp4": "b"}), storage.Options{}, "n", 1)
 }
 
 func TestFileNamedLikeASubmissionMayBeData(t *testing.T) {

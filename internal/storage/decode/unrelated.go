@@ -160,7 +160,8 @@ func (s fileSchema) series() string {
 // named f0, f1 and so on, or after the values in its first row.
 func (s fileSchema) lacksHeaderOf(other fileSchema) bool {
 	isText := format.HasSuffix(s.file, []string{".csv", ".tsv", ".txt"})
-	if !isText || slices.EqualFunc(s.names, other.names, strings.EqualFold) || len(s.names) != len(other.names) || len(s.columnsNotIn(other, len(s.names))) < len(s.names) {
+	sharesNames := slices.EqualFunc(s.names, other.names, strings.EqualFold) || len(s.columnsNotIn(other, len(s.names))) < len(s.names)
+	if !isText || len(s.names) != len(other.names) || sharesNames {
 		return false
 	}
 	return s.names[0] == "f0" || other.names[0] != "f0" && s.series() == other.series()

@@ -73,8 +73,9 @@ func (s *search) doubtHiddenMedia(ctx context.Context, f *format.Format, read, s
 	if !f.IsTable() || s.Format.Format != "" || len(read) == 0 || len(clips) < len(read) {
 		return
 	}
-	if len(clips) <= maxExamples {
-		_, hasReadme := s.lookupFile("README.md")
+	_, hasReadme := s.lookupFile("README.md")
+	mayHaveClasses := slices.ContainsFunc(clips, func(clip source.File) bool { return path.Dir(clip.Name) != path.Dir(clips[0].Name) })
+	if len(clips) <= maxExamples && (hasReadme || !mayHaveClasses) {
 		nameOf := path.Base
 		if len(clips) > 1 && !hasReadme { // a table may list its clips without their extension
 			nameOf = func(name string) string { return format.TrimExt(path.Base(name)) }

@@ -41,7 +41,7 @@ func (s *search) checkUnlabeled(ctx context.Context, d *Found, found classSets) 
 	labeled := filelist.ExcludeNames(d.Files, filelist.AddNames(nil, found.unlabeled))
 	samples := d.Format.RowFiles(found.unlabeled)
 	const minStrays, samplesPerStray = 3, 100
-	areFew := len(samples) <= max(minStrays, len(labeled)/samplesPerStray) && format.IsSmallMinority(len(samples), len(samples)+len(labeled))
+	areFew := len(samples) <= max(minStrays, len(labeled)/samplesPerStray) && len(samples) < len(labeled)
 	if areFew && len(d.Classes) > 1 && !found.hasUnlabeledDir {
 		d.Files, s.unread = labeled, slices.Concat(s.unread, source.Sorted(found.unlabeled))
 		format.NoteCorrectionAfterV13(ctx, "a stray file beside the classes is no longer a row")
