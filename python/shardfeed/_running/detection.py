@@ -32,7 +32,8 @@ def model_parallel_framework(world_size: int) -> tuple[str, str] | None:
 
 def is_evaluating() -> bool:
     """Report whether gradients are disabled, which suggests that batches are read for evaluation, not training."""
-    return "torch" in sys.modules and not sys.modules["torch"].is_grad_enabled()
+    torch = sys.modules.get("torch")
+    return torch is not None and not torch.is_grad_enabled()
 
 
 def torch_rank_and_size() -> tuple[int, int] | None:

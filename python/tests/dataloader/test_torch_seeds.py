@@ -154,9 +154,8 @@ def run_program(seed, photos, kind):
                 seed_all(1)
             # After a break, the position of PyTorch's persistent workers in an IterableDataset depends on timing.
             streams = [loader for loader in group if isinstance(loader.dataset, Stream) and loader.persistent_workers]
-            steps = (
-                itertools.zip_longest(*group) if streams else itertools.islice(zip(*group), rng.choice([None, None, 2]))
-            )
+            limit = None if streams else rng.choice([None, None, 2])
+            steps = itertools.zip_longest(*group) if streams else itertools.islice(zip(*group), limit)
             saved_in_last_step = False
             for batches in steps:
                 seen.append((describe(batches), draw_from_global_rngs()))
@@ -165,6 +164,8 @@ def run_program(seed, photos, kind):
                     group[0].state_dict()
             if saved_in_last_step and not streams:  # islice or zip may have cut the saved iteration short
                 warnings.filterwarnings("ignore", ".* that the program left unfinished", shardfeed.ResumeWarning)
+            if limit or len(group) > 1:  # a longer epoch may follow, and save at the step where this one was cut short
+                warnings.filterwarnings("ignore", ".* where the previous epoch was left", shardfeed.ResumeWarning)
     return [
         *seen,
         repr(generators()),
