@@ -84,12 +84,13 @@ def test_a_bad_first_row_is_reported_once(tmp_path, heard, capfd):
 
 @pytest.mark.parametrize("transform", [None, dict])
 @pytest.mark.parametrize("value", [{"x": [1, {"y": None}]}, [1, 2], [{"x": "a"}]])
-def test_nested_column_in_later_file_needs_json_type(tmp_path, heard, transform, value):
+def test_nested_column_in_later_file_needs_json_type_or_transform(tmp_path, heard, transform, value):
     late = [{"id": 1}, {"id": 2, "rare": value}]
     write_jsonl_files(tmp_path, [{"id": 0}], late, late)
-    assert read_first_rows(Stream(tmp_path, transform), 5)[2] == {"id": 2}
+    assert read_first_rows(Stream(tmp_path), 5)[2] == {"id": 2}
     (warning,) = heard()
     assert "json for objects and lists" in warning
+    assert read_first_rows(Stream(tmp_path, dict), 5)[2] == late[1]
     for columns in None, ["id", "rare"]:
         rows = read_first_rows(Stream(tmp_path, transform, columns=columns, types={"rare": "json"}), 3)
         assert [row["rare"] for row in rows] == [None, None, value]
