@@ -221,6 +221,14 @@ def _rng_state_to_save(fit_loop: Any) -> object:
     return generator.get_state()
 
 
+@around
+def on_set_validation_epoch(original: Function, dataloader: object, *args: object, **kwargs: object) -> None:
+    """Wrap _set_sampler_epoch to seed the validation during fit, so that its samples leave torch's RNG alone."""
+    original(dataloader, *args, **kwargs)
+    if is_dataloader(dataloader):
+        dataloader._position().keeps_seeding = True
+
+
 def _count_skipped_seeds(fit_loop: Any) -> int:
     """Return how many seeds the upcoming validation draws from torch's RNG that a resumed run would not draw.
 

@@ -566,6 +566,13 @@ _LIGHTNING_RESUMES_DATALOADER = Feature(
             since=(2, 5),  # with an older version, the other patches must still apply, to refuse a resume
         ),
         Patch(
+            "loops.evaluation_loop",
+            "_set_sampler_epoch",
+            "dataloader epoch",
+            lightning_dataloader.on_set_validation_epoch,
+            "It precedes each validation. A resume may skip one, so its samples must not affect later shuffles.",
+        ),
+        Patch(
             _FIT_LOOP,
             "setup_data",
             "self",

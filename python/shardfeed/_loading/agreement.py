@@ -66,14 +66,14 @@ def check(key: str, reader: Reader) -> None:
     }
     attempt = os.environ.get("TORCHELASTIC_RESTART_COUNT", "0")  # torchrun's store outlives the ranks
     other = set_if_absent(f"loader/{attempt}/{world_size}/{key}", own) or own
-    if other["rank"] != rank:
-        _compare(own, other, reader)
     data_key = f"data/{attempt}/{world_size}/{own['order']}"
     if rank == 0:
         set_if_absent(data_key, own)
         set_if_absent(f"{data_key}/{own['seed']}", True)
     elif is_shuffled and other["rank"] != 0:
         reader.unconfirmed_seed = data_key, own
+    if other["rank"] != rank:
+        _compare(own, other, reader)
 
 
 def _confirm_seed(batches: _Batches, reader: Reader, data_key: str, own: dict[str, Any]) -> _Batches:
@@ -81,7 +81,9 @@ def _confirm_seed(batches: _Batches, reader: Reader, data_key: str, own: dict[st
     with closing(batches):
         yield from islice(batches, _EARLY_BATCHES)
         if set_if_absent(f"{data_key}/{own['seed']}", False, _WAIT_SECONDS) is False:
-            _compare(own, set_if_absent(data_key, own) or own, reader)
+            other = set_if_absent(data_key, own) or own
+            if other["rank"] == 0:
+                _compare(own, other, reader)
         reader.unconfirmed_seed = None
         yield from batches
 
