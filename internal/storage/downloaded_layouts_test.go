@@ -67,6 +67,21 @@ func TestPatternWarnsIfItsClassesShareSubdirectories(t *testing.T) {
 	}
 }
 
+func TestListOfDatasetsKeepsTheirClasses(t *testing.T) {
+	dir := inDirectory(t, photos("here/cat", "here/dog", "there/owl", "there/cat", "n1/images", "n2/images"))
+	t.Chdir(dir + "/here")
+	for list, want := range map[string]classResult{
+		"{@/here,@/there}":     {8, "cat=0 dog=1 owl=2", false},
+		"{@/here/*,@/there/*}": {8, "cat=0 dog=1 owl=2", false},
+		"{cat,../there/owl}":   {4, "cat=0 owl=1", false},
+		"{.,@/there}":          {8, "cat=0 dog=1 owl=2", false},
+		"{@/n1,@/n2}":          {4, "n1=0 n2=1", true},
+		"{@/here,@/n1}":        {6, "here=0 n1=1", true},
+	} {
+		checkClasses(t, strings.ReplaceAll(list, "@", filepath.ToSlash(dir)), storage.Options{}, want)
+	}
+}
+
 func TestCorrectionsInsideZipArchivesApplyToLaterStates(t *testing.T) {
 	for split, files := range map[string]tree{
 		"val": photos("train/ant", "train/bee", "val/images"),

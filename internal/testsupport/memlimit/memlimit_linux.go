@@ -20,7 +20,8 @@ func RunInChild(t *testing.T) (hasRun bool) {
 	}
 	Set(t, 1<<30)()
 	child := exec.Command(os.Args[0], "-test.run=^"+t.Name()+"$", "-test.v")
-	child.Env = append(os.Environ(), childVariable+"=1")
+	// Each new thread takes address space for its stack and for an arena of the C library, at an unpredictable time.
+	child.Env = append(os.Environ(), childVariable+"=1", "GOMAXPROCS=2", "MALLOC_ARENA_MAX=1")
 	if output, err := child.CombinedOutput(); err != nil || !strings.Contains(string(output), "--- PASS") {
 		t.Fatalf("%v: %s", err, output)
 	}
