@@ -28,7 +28,8 @@ func TestTrainSelectsEvaluationSplit(t *testing.T) {
 		{[]string{"val/white"}, false, []string{"100.00 % of 10 images"}}, // "white" is class 0 in val, but class 1 in train
 		{[]string{"valid/white"}, false, []string{"100.00 % of 10 images"}},
 		{[]string{"dev/white", "test"}, false, []string{"100.00 % of 10 images", "test is not used for testing"}},
-		{[]string{"val/images"}, false, []string{"of 2 images", `class "images" does not appear in the training data`}},
+		{[]string{"val/images"}, false, []string{"of 2 images", "the split has no label column"}},
+		{[]string{"val/gray"}, false, []string{"of 2 images", `class "gray" does not appear in the training data`}},
 		{nil, true, []string{"100.00 % of 2 images"}},
 	} {
 		data := t.TempDir()
