@@ -29,9 +29,11 @@ const announceDelay = time.Second
 // out first, and its error names the rank.
 const headStart = time.Second
 
-// checkStep updates s for a step, and returns an error if the step has timed out because of other ranks.
+// checkStep updates s for a step, and returns an error if the GPU has failed, or the step has timed out because of other ranks.
 func (g *Group) checkStep(call *pendingCall, s *stall) error {
-	if g.isAdvancing(call, s) {
+	if isAdvancing, err := g.isAdvancing(call, s); err != nil {
+		return err
+	} else if isAdvancing {
 		s.since, s.checked = time.Now(), false
 	}
 	store, elapsed := g.ranks.Store(), time.Since(s.since)
@@ -56,19 +58,27 @@ func (g *Group) checkStep(call *pendingCall, s *stall) error {
 
 // isAdvancing reports whether a part of the step has finished since the last call, or this rank's GPU is still
 // computing the statistics that come next.
-func (g *Group) isAdvancing(call *pendingCall, s *stall) bool {
+func (g *Group) isAdvancing(call *pendingCall, s *stall) (bool, error) {
 	g.mu.Lock()
 	parts := call.parts
 	g.mu.Unlock()
 	before := s.finishedParts
-	for s.finishedParts < len(parts) && g.comm.HasReached(parts[s.finishedParts].end) {
-		s.finishedParts++
+	for ; s.finishedParts < len(parts); s.finishedParts++ {
+		if done, err := g.comm.HasReached(parts[s.finishedParts].end); err != nil {
+			return false, err
+		} else if !done {
+			break
+		}
 	}
 	if s.finishedParts > before {
-		return true
+		return true, nil
 	}
 	waiting := parts[s.finishedParts:]
-	return len(waiting) > 0 && waiting[0].isStatistics && !g.comm.HasReached(waiting[0].ready)
+	if len(waiting) == 0 || !waiting[0].isStatistics {
+		return false, nil
+	}
+	isReady, err := g.comm.HasReached(waiting[0].ready)
+	return !isReady, err
 }
 
 // stallKey returns the key under which a rank stores the number of its latest stalled step.

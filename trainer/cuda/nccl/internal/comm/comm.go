@@ -151,20 +151,21 @@ func (c *Comm) Busy(callName string) (bool, error) {
 	return c.pollOnControlThread(callName, 0)
 }
 
-// HasReached reports whether the GPU is known to have reached e. Like Busy, it does not wait for other calls.
-func (c *Comm) HasReached(e *cuda.Event) (done bool) {
+// HasReached reports whether the GPU is known to have reached e, or returns the GPU's error. Like Busy, it does not wait
+// for other calls.
+func (c *Comm) HasReached(e *cuda.Event) (done bool, err error) {
 	if !c.mu.TryLock() {
-		return false
+		return false, nil
 	}
 	defer c.mu.Unlock()
 	if c.handle == 0 {
-		return false
+		return false, nil
 	}
-	err := c.controlDevice.Do(func(t *cuda.Thread) (err error) {
+	err = c.controlDevice.Do(func(t *cuda.Thread) (err error) {
 		done, err = t.Done(e)
 		return err
 	})
-	return err == nil && done // if the GPU has failed, the wait for e reports that
+	return done, err
 }
 
 // pollOnControlThread runs poll on the thread owned by c.controlDevice. The caller must hold c.mu.
