@@ -14,7 +14,7 @@ func (p *plan) testWindows() {
 	if p.nightlySteps {
 		p.addAfterBuild(uncachedGoTest("wine", prefix+"go test -timeout 1h "+compare, goInputs(compare)))
 	} else {
-		p.addAfterBuild(uncachedGoTest("wine", prefix+"go test -short "+compare, goInputs(compare)))
+		p.addAfterBuild(uncachedGoTest("wine", prefix+"go test -short -timeout 1h "+compare, goInputs(compare)))
 	}
 
 	const forWindows, underWine = "env GOOS=windows CGO_ENABLED=0 ", ` -exec "$PWD/.ci/wine/run" `

@@ -186,6 +186,8 @@ class IterationTracker(Protocol):
 class DataLoaderPosition(Protocol):
     """A DataLoader's current and loaded iteration states. See Position in _dataloader/tracking/position.py."""
 
+    keeps_seeding: bool
+
     @property
     def save_check(self) -> SaveCheck: ...
     @property
