@@ -52,7 +52,7 @@ func TestSkippedTestsAreRerunInFullEnvironment(t *testing.T) {
 // install.sh installs, or CI could pass on code that fails for new users.
 func TestNewUserEnvironmentHidesInstalledLibraries(t *testing.T) {
 	if _, err := commandOutput("../as-newcomer", "true"); err != nil {
-		t.Skip(err)
+		t.Skip("this machine cannot run as-newcomer:", err)
 	}
 	script, err := os.ReadFile("../install.sh")
 	if err != nil {
@@ -80,7 +80,7 @@ func TestNewcomerStepFailsIfItChangesFiles(t *testing.T) {
 		t.Fatal(err)
 	}
 	if _, err := commandOutput("../as-newcomer", "true"); err != nil {
-		t.Skip(err)
+		t.Skip("this machine cannot run as-newcomer:", err)
 	}
 	for command, want := range map[string]bool{
 		`touch "$TMPDIR/new" "$GOCACHE/new"`: true,

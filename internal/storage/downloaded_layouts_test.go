@@ -103,6 +103,7 @@ func TestWrapperOfAHeldOutSplitIsNoClass(t *testing.T) {
 		checkClasses(t, dir, storage.Options{Split: "train"}, classResult{4, "ant=0 bee=1", false})
 	}
 	checkClasses(t, inDirectory(t, photos("train/text", "test/photo")), storage.Options{Split: "test"}, classResult{2, "photo=1", false})
+	checkClasses(t, inDirectory(t, photos("train/good", "test/cracked")), storage.Options{Split: "test"}, classResult{2, "cracked=1", false})
 	checkClasses(t, inDirectory(t, photos("train/images", "val/images")), storage.Options{Split: "val"}, classResult{2, "images=0", false})
 }
 
@@ -171,6 +172,7 @@ func TestStrayKeywordsDoNotDiscardMostFiles(t *testing.T) {
 		{files: articles + "train.csv", err: "only 1 of the 7 files", rows: "0 1 2 3 4 5 6"},
 		{files: articles + "loans_train.csv loans_test.csv", split: "train", rows: "6"},
 		{files: "reviews.csv val.csv test.csv", split: "train", err: "belong to no split", rows: "0"},
+		{files: "reviews.csv val.csv test.csv", err: "has the splits", rows: "2"},
 		{files: "train/0.csv holdback/" + strings.Join(strings.Fields(articles), " holdback/"), split: "train", err: "only 1 of the 7", rows: "0"},
 		{files: "cat/0.png te,t/0.png test/0.png", err: "move them into a directory"}, // the pattern te?t would select test too
 		{files: "train/a/0.png unlabeled/0.png unlabeled/1.png", split: "train", rows: "0:a0"},

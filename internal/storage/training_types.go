@@ -14,6 +14,7 @@ import (
 	"github.com/shardfeed/shardfeed/internal/storage/format"
 	"github.com/shardfeed/shardfeed/internal/storage/ipcfile"
 	"github.com/shardfeed/shardfeed/internal/storage/scan"
+	"github.com/shardfeed/shardfeed/internal/storage/source"
 )
 
 // typeComparison compares the column types of a held-out split with those of its training split.
@@ -90,11 +91,7 @@ func (o *Options) inheritTypes(path string, found *discover.Found, train trainin
 // findWidenedTypes opens the training split, and returns the types of the columns that have another kind or time unit than
 // in preview. It returns nothing for a large split, even if that is cached, so that the result never depends on the cache.
 func (t trainingSplit) findWidenedTypes(preview scan.Preview, wanted format.Wanted) (widened []format.Column, err error) {
-	var numBytes int64
-	for _, f := range t.found.Files {
-		numBytes += f.Size
-	}
-	if numBytes > cache.MaxEagerBytes {
+	if source.TotalSize(t.found.Files) > cache.MaxEagerBytes {
 		return nil, nil
 	}
 	opts := t.opts

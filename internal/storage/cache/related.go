@@ -12,6 +12,7 @@ import (
 	"github.com/shardfeed/shardfeed/internal/files/slashpath"
 	"github.com/shardfeed/shardfeed/internal/storage/decode"
 	"github.com/shardfeed/shardfeed/internal/storage/format"
+	"github.com/shardfeed/shardfeed/internal/storage/source"
 )
 
 // Cache entries are related if they have the same source directory and the same optionsKey. They may differ in their
@@ -28,11 +29,7 @@ const (
 // relatedEntries returns the directories of the cache entries that may have the same source directory and options as
 // d, newest first.
 func (d *dataset) relatedEntries() []string {
-	var bytes int64
-	for _, f := range d.files {
-		bytes += f.Size
-	}
-	return cachedir.Related(d.dir, d.index != nil || bytes > quickDecodeBytes)
+	return cachedir.Related(d.dir, d.index != nil || source.TotalSize(d.files) > quickDecodeBytes)
 }
 
 // readMetadata reads the about.json file of the cache entry in dir.

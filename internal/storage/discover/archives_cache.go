@@ -33,7 +33,7 @@ type memberSelection struct {
 // themselves. unknownSplit is the error for Options.Split if it is none of them, and can only be inside the archives.
 func (s *search) selectMembers(ctx context.Context, d *Found, splits splitFiles, unknownSplit error) error {
 	others := s.findOtherSplits(ctx, splits)
-	if s.Verifying || totalSize(d.Files) < minCachedArchiveBytes {
+	if s.Verifying || source.TotalSize(d.Files) < minCachedArchiveBytes {
 		return s.searchMembers(ctx, d, splits, others, unknownSplit)
 	}
 	var fresh *memberSelection

@@ -191,7 +191,7 @@ func (s *search) findClasses(ctx context.Context, d *Found, splits splitFiles, d
 	}
 	classes := own.classesByFile(samples, dir, maps.Clone(found.train))
 	if len(samples) == 1 && s.isOneSplit() {
-		s.useClassesOfListedDatasets(ctx, samples.concat(samples.names()), classes)
+		s.useClassesOfListedDatasets(ctx, samples, classes)
 	}
 	if len(siblings) > 0 && !splitDir.isNamedLikeSplit() && !sharesClass(found.train, classes) { // pretrain/ is unrelated to pretest/
 		siblings, found.wasTrainingOverlooked = nil, false

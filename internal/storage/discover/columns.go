@@ -89,14 +89,12 @@ func (s *search) addSharedMetadata(ctx context.Context, d *Found, selected, conf
 		var unlisted []string
 		isUsed := false
 		for _, split := range splits.names() {
-			if files := splits[split]; isSelected[files[0].Name] {
-				inSplit := filelist.AddNames(nil, files)
-				isListed := func(name string) bool { return inSplit[dir+folder.CleanPath(name)] && format.IsMediaFile(name) }
-				if s.findText(ctx, Found{Files: []source.File{table}}, format.Wanted{format.FileName}, strings.Join(namesOf(files), "\n"), isListed) != "" {
-					isUsed = true
-				} else if filelist.WithPrefix(files, dir) != nil {
-					unlisted = append(unlisted, split)
-				}
+			switch files := splits[split]; {
+			case !isSelected[files[0].Name]:
+			case s.listsAnyOf(ctx, table, files):
+				isUsed = true
+			case filelist.WithPrefix(files, dir) != nil:
+				unlisted = append(unlisted, split)
 			}
 		}
 		if !isUsed {
@@ -122,4 +120,12 @@ func (s *search) addSharedMetadata(ctx context.Context, d *Found, selected, conf
 	d.OtherSamples = slices.Compact(slices.Sorted(slices.Values(d.OtherSamples)))
 	format.NoteCorrectionAfterV13(ctx, "a split now gets its rows from the metadata file that lists its samples")
 	return source.Sorted(slices.Concat(selected, added, format.FilterByName(unassigned, format.IsMediaFile))) // the latter may be masks
+}
+
+// listsAnyOf reports whether the metadata file table has a row for one of the media files among files.
+func (s *search) listsAnyOf(ctx context.Context, table source.File, files []source.File) bool {
+	dir, _ := path.Split(table.Name)
+	names := filelist.AddNames(nil, files)
+	isListed := func(name string) bool { return names[dir+folder.CleanPath(name)] && format.IsMediaFile(name) }
+	return s.findText(ctx, Found{Files: []source.File{table}}, format.Wanted{format.FileName}, strings.Join(namesOf(files), "\n"), isListed) != ""
 }

@@ -192,20 +192,13 @@ func (s *search) omitsMostData(g splitGuess, data dataListing) bool {
 	if g.counts["train"] == 0 || 2*len(g.unassigned) <= len(data.relPaths) || g.rule.hasPair(data.relPaths) {
 		return false
 	}
-	if 2*totalSize(s.filesOfSplit(data, g.rule, "train")) > totalSize(data.read) { // one large file beside small benchmarks
+	if 2*source.TotalSize(s.filesOfSplit(data, g.rule, "train")) > source.TotalSize(data.read) { // one large file beside small benchmarks
 		return false
 	}
 	isNoPeer := func(rel string) bool {
 		return isCompanion(rel) || hasHeldOutWord(rel) || hasNonClassWord(path.Dir(rel))
 	}
 	return 2*len(slices.DeleteFunc(slices.Clone(g.unassigned), isNoPeer)) > len(data.relPaths)
-}
-
-func totalSize(files []source.File) (bytes int64) {
-	for _, f := range files {
-		bytes += f.Size
-	}
-	return bytes
 }
 
 // hasHeldOutWord reports whether rel contains a word such as testset, holdout or held_out.

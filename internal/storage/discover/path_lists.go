@@ -10,16 +10,16 @@ import (
 
 	"github.com/shardfeed/shardfeed/internal/storage/format"
 	"github.com/shardfeed/shardfeed/internal/storage/format/folder"
-	"github.com/shardfeed/shardfeed/internal/storage/source"
 )
 
 // useClassesOfListedDatasets replaces the outermost directories in classes with the classes that the listed paths have by
 // themselves, if the path is a list and each of those directories contains several of them. It also does so for a list such as
 // {.,../more}, whose paths have no common parent.
-func (s *search) useClassesOfListedDatasets(ctx context.Context, samples []source.File, classes map[string]class) {
+func (s *search) useClassesOfListedDatasets(ctx context.Context, splits splitFiles, classes map[string]class) {
 	if !strings.HasPrefix(s.path, "{") || !strings.HasSuffix(s.path, "}") {
 		return
 	}
+	samples := splits.concat(splits.names())
 	inner := folder.ClassesFromPaths(samples)
 	firstInner, hasSeveral := map[string]string{}, map[string]bool{}
 	hasParent := true

@@ -90,10 +90,7 @@ func (e *FileError) Unwrap() error { return e.Err }
 // setPartDefaults fills in the Name and Bytes of each part where they are unset. Name defaults to the first file's
 // name, and Bytes to an equal share of the total size of files.
 func setPartDefaults(parts []Part, files []source.File) {
-	var size int64
-	for i := range files {
-		size += files[i].Size
-	}
+	size := source.TotalSize(files)
 	for i := range parts {
 		p := &parts[i]
 		p.Name = cmp.Or(p.Name, files[0].Name)

@@ -26,8 +26,8 @@ func (f File) withAcceptGzip() File {
 	return f
 }
 
-// totalSize returns the size of the whole file according to the headers of resp, or -1 if it is unknown.
-func totalSize(resp *http.Response) int64 {
+// wholeFileSize returns the size of the whole file according to the headers of resp, or -1 if it is unknown.
+func wholeFileSize(resp *http.Response) int64 {
 	if isRangeResponse(resp) {
 		var first, last, size int64
 		_, err := fmt.Sscanf(resp.Header.Get("Content-Range"), "bytes %d-%d/%d", &first, &last, &size)
@@ -51,14 +51,14 @@ func stat(ctx context.Context, s remote.Server, f File, send func(context.Contex
 			return err
 		}
 		resp.Body.Close()
-		if totalSize(resp) < 0 {
+		if wholeFileSize(resp) < 0 {
 			resp, err = send(ctx, f.withAcceptGzip())
 			if err != nil {
 				return err
 			}
 			resp.Body.Close()
 		}
-		f.Size, f.Tag = totalSize(resp), remote.TagOf(resp.Header)
+		f.Size, f.Tag = wholeFileSize(resp), remote.TagOf(resp.Header)
 		return nil
 	})
 	if err != nil {
@@ -122,7 +122,7 @@ func (r *remoteFile) request(ctx context.Context, method string, off, end int64)
 		return r.server.Request(ctx, method, r.file.withAcceptGzip().toRemote(), off, end)
 	}
 	plain, err := r.server.Request(ctx, method, r.file.toRemote(), off, end)
-	if err != nil || totalSize(plain) == r.file.Size {
+	if err != nil || wholeFileSize(plain) == r.file.Size {
 		return plain, err
 	}
 	stored, err := r.server.Request(ctx, method, r.file.withAcceptGzip().toRemote(), off, end)
@@ -130,7 +130,7 @@ func (r *remoteFile) request(ctx context.Context, method string, off, end int64)
 		plain.Body.Close()
 		return nil, err
 	}
-	if totalSize(stored) != r.file.Size {
+	if wholeFileSize(stored) != r.file.Size {
 		stored.Body.Close()
 		return plain, nil
 	}

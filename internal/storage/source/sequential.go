@@ -192,7 +192,7 @@ func (r *remoteFile) fetchChecksum() (sum *remote.Checksum, err error) {
 			return err
 		}
 		resp.Body.Close()
-		if totalSize(resp) < 0 { // the checksum may be for the compressed object
+		if wholeFileSize(resp) < 0 { // the checksum may be for the compressed object
 			return nil
 		}
 		sum = remote.ChecksumOf(resp.Header)

@@ -56,6 +56,14 @@ func (f File) IsCloudPlaceholder() bool {
 	return clutter.Find(path.Base(f.Name)).Kind == clutter.Placeholder
 }
 
+// TotalSize returns the sum of the sizes of files.
+func TotalSize(files []File) (bytes int64) {
+	for i := range files {
+		bytes += files[i].Size
+	}
+	return bytes
+}
+
 // Reader provides random access to a file. It is safe for concurrent use.
 type Reader interface {
 	io.ReaderAt

@@ -31,13 +31,11 @@ func CompareSizes(ctx context.Context, files []source.File, metadata string, exp
 
 // HasTotalSize reports whether the sizes of files add up to total.
 func HasTotalSize(ctx context.Context, files []source.File, total int64) bool {
-	var stored, decoded int64
-	for _, f := range files {
-		stored += f.Size
-	}
+	stored := source.TotalSize(files)
 	if stored == total {
 		return true
 	}
+	var decoded int64
 	for _, size := range decodedSizes(ctx, files) {
 		decoded += size
 	}
