@@ -75,13 +75,13 @@ func jpegLayout(file []byte) (samples float64, isProgressive bool) {
 // fastJPEGBytes returns the buffers and the memory that package fastjpeg takes for s. It stores only the needed pixels.
 func (s source) fastJPEGBytes(needed image.Rectangle, downscale int) (bufferSet, int) {
 	samples, isProgressive := jpegLayout(s.file)
-	pixels := float64(needed.Dx() * needed.Dy())
+	pixels := needed.Dx() * needed.Dy()
 	if !isProgressive {
-		return baselineBuffers, int(samples * pixels)
+		return baselineBuffers, int(samples * float64(pixels))
 	}
 	// A coefficient takes 2 bytes, whatever the downscaling. Each coefficient of the whole image also has a flag bit.
-	coefficients := 2*pixels*float64(downscale*downscale) + float64(s.size.X*s.size.Y)/8
-	return progressiveBuffers, int(samples * (pixels + coefficients))
+	coefficients := 2*pixels*downscale*downscale + s.size.X*s.size.Y/8
+	return progressiveBuffers, int(samples * float64(pixels+coefficients))
 }
 
 // coefficientBytes returns the memory in which libjpeg-turbo collects the scans of s, if it is a progressive JPEG file.
