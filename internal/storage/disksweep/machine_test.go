@@ -184,7 +184,7 @@ func (m *machine) finish(report faildisk.Report) outcome {
 
 // chooseOps returns the workload's operations that match, or a sample of them that includes every sync.
 func (m *machine) chooseOps(t *testing.T, match func(faildisk.Op) bool) (ops []faildisk.Op) {
-	stride := long.PickNightly(t, 1, max(2, m.stride))
+	stride := long.PickNightly(t, 1, max(5, m.stride))
 	if m.isSlow {
 		stride *= 10
 	}

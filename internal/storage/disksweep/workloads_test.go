@@ -24,7 +24,7 @@ type workload struct {
 	writes     bool   // whether the result is stored, and must survive a power cut
 	testsCache bool   // whether the cache's operations fail too; they are much the same in all workloads
 	datasetDir string // set if the command also looks at files outside the dataset's directory
-	stride     int    // the long tests try one operation in so many; at least 2
+	stride     int    // the long tests try one operation in so many; at least 5
 	isSlow     bool   // whether even the nightly tests try only a sample
 }
 
@@ -110,7 +110,7 @@ func layoutWorkloads(t *testing.T) []workload {
 
 	beside := func(w workload, dir string) workload { w.datasetDir = dir; return w }
 	cached := reading("cache", twoCSVs, "data", `"rows":12,`)
-	cached.testsCache, cached.stride = true, 5
+	cached.testsCache, cached.stride = true, 11
 	warm := reading("warm_cache", files{"a.csv": "id,id2\n1,2\n\n3,4\n"}, "data --csv skip_blank_lines=false", "blank lines")
 	warm.testsCache, warm.before = true, []step{{command: warm.command}}
 	return []workload{
@@ -176,27 +176,27 @@ func outputWorkloads() []workload {
 		{name: "writer", command: "job writer", outputFiles: "out/new/table/*", expect: "part-00001.arrow"},
 		{name: "join", before: []step{{command: "job join"}}, command: "job join", outputFiles: "out/joined/table/*", expect: "part-00003.arrow"},
 		{name: "convert", files: twoCSVs, command: convert, outputFiles: table, expect: "part-00001.arrow"},
-		{name: "convert_splits", files: twoCSVs, command: convert + " --split test=0.3 --shuffle", outputFiles: table, expect: "test/", stride: 8},
+		{name: "convert_splits", files: twoCSVs, command: convert + " --split test=0.3 --shuffle", outputFiles: table, expect: "test/", stride: 23},
 		{name: "convert_first_part", files: twoCSVs, command: firstPart.command, after: []string{killedPart.command}, outputFiles: table,
 			expect: "part-00001.arrow"},
 		{name: "convert_last_part", files: twoCSVs, before: []step{firstPart}, command: killedPart.command, outputFiles: table,
-			expect: "part-00001.arrow", stride: 8},
+			expect: "part-00001.arrow", stride: 23},
 		{name: "convert_resumed", files: twoCSVs, before: []step{firstPart, killedPart}, command: killedPart.command, outputFiles: table,
-			expect: "part-00001.arrow", stride: 8},
+			expect: "part-00001.arrow", stride: 23},
 		{name: "index", files: twoJSONs, command: index, after: []string{readIndex}, expect: `"rows":8,`},
 		{name: "index_first_part", files: twoJSONs, command: index + " --part 0/2", after: []string{index + " --part 1/2", readIndex}, expect: `"rows":8,`},
 		{name: "index_last_part", files: twoJSONs, before: []step{{command: index + " --part 0/2"}}, command: index + " --part 1/2",
 			after: []string{readIndex}, expect: `"rows":8,`},
 		{name: "results", files: twoCSVs, command: "job results", outputFiles: "out/results/rank-* out/results/.unfinished", expect: "rank-0.jsonl"},
 		{name: "results_resumed", files: twoCSVs, before: []step{killedResults}, command: "job results",
-			outputFiles: "out/results/rank-* out/results/.unfinished", expect: "rank-0.jsonl", stride: 8},
+			outputFiles: "out/results/rank-* out/results/.unfinished", expect: "rank-0.jsonl", stride: 23},
 		{name: "checkpoints", command: "job save", after: []string{"job load"}, expect: `best is "step-2`},
 		{name: "train", files: images, command: train, outputFiles: "out/run/latest out/run/step-4/model.safetensors out/log/rank-0.txt",
-			expect: "step-4", stride: 8},
-		{name: "python_write", files: twoCSVs, command: write, outputFiles: table, expect: "part-00002.arrow", stride: 4, isSlow: true},
+			expect: "step-4", stride: 41},
+		{name: "python_write", files: twoCSVs, command: write, outputFiles: table, expect: "part-00002.arrow", isSlow: true},
 	}
 	for i := range outputs {
-		outputs[i].writes, outputs[i].stride = true, max(4, outputs[i].stride)
+		outputs[i].writes, outputs[i].stride = true, max(11, outputs[i].stride)
 	}
 	return outputs
 }

@@ -93,7 +93,7 @@ func seeds(t *testing.T) (first, end int) {
 	if testing.Short() {
 		return 0, 30
 	}
-	if end = long.Pick(t, 2000, 120); end > 120 {
+	if end = long.Pick(t, 600, 120); end > 120 {
 		end = long.PickNightly(t, 20_000, end)
 	}
 	return 0, end

@@ -39,7 +39,7 @@ func runTinySoak(t *testing.T, validateEvery int, original, replacement string) 
 const resumeLine = `loader.load_state_dict(checkpoint["loader"])`
 
 func TestSoakReportsAllMetrics(t *testing.T) {
-	long.Test(t)
+	long.Nightly(t)
 	results, err := runTinySoak(t, 4, "", "")
 	if err != nil || len(results) != 6 {
 		t.Fatalf("got %v, %v; want 6 results", results, err)
@@ -52,7 +52,7 @@ func TestSoakReportsAllMetrics(t *testing.T) {
 }
 
 func TestSoakDetectsResourceLeaks(t *testing.T) {
-	long.Test(t)
+	long.Nightly(t)
 	const leaks = resumeLine + `
         shared = __import__("mmap").mmap(-1, 150_000_000)
         np.frombuffer(shared, np.uint8)[::4096] = 1
@@ -65,7 +65,7 @@ func TestSoakDetectsResourceLeaks(t *testing.T) {
 }
 
 func TestSoakDetectsWrongOrCorruptSamples(t *testing.T) {
-	long.Test(t)
+	long.Nightly(t)
 	for _, c := range []struct{ part, replacement, want string }{
 		{resumeLine, `step = 5`, "rank 1: the samples at step 5 do not match those of an uninterrupted run"},
 		{"np.frombuffer(data, np.uint8)", "np.frombuffer(data[:50] + bytes(50), np.uint8)", "exited unexpectedly (exit status 1)"},
