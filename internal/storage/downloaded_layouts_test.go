@@ -82,6 +82,44 @@ func TestListOfDatasetsKeepsTheirClasses(t *testing.T) {
 	}
 }
 
+func TestListsOfPathsFindTheirClasses(t *testing.T) {
+	const days = "cat/day cat/night dog/day dog/night"
+	for i, c := range []struct {
+		dirs, workingDir, list string
+		want                   classResult
+	}{
+		{"disk1/cat disk2/dog", ".", "{@/disk1/cat,@/disk2/dog}", classResult{4, "cat=0 dog=1", false}},
+		{"a/cat a/dog b/cat", ".", "{a/cat,a/dog,b/cat}", classResult{6, "cat=0 dog=1", false}},
+		{"a/cat a/dog more/b/cat", ".", "{a,more/b}", classResult{6, "cat=0 dog=1", false}},
+		{"a/photos/cat a/photos/dog b/photos/cat b/photos/dog", ".", "{a,b}", classResult{8, "cat=0 dog=1", true}},
+		{"a/cat a/dog b/cat b/dog", "a", "{.,../b}", classResult{8, "cat=0 dog=1", false}},
+		{"cat dog", "cat", "{.,../dog}", classResult{4, "cat=0 dog=1", false}},
+		{"cat/images dog/images", ".", "{cat/images,dog/images}", classResult{4, "cat=0 dog=1", true}},
+		{days, ".", "{cat,dog}/*/{0.jpg,1.jpg}", classResult{8, "cat=0 dog=1", true}},
+		{days, ".", "{cat,dog}/{day,night}", classResult{8, "cat=0 dog=1", true}},
+		{days, ".", "{cat/day/0.jpg,dog/night/0.jpg,dog/day/0.jpg}", classResult{3, "cat=0 dog=1", true}},
+		{"train/f0/ant train/f0/cat train/f1/cat train/f1/dog val/f0/cat val/f0/dog val/f1/cat val/f1/dog", "val", "{f0,f1}",
+			classResult{8, "cat=1 dog=2", false}},
+	} {
+		t.Run(fmt.Sprint(i), func(t *testing.T) {
+			dir := inDirectory(t, photos(strings.Fields(c.dirs)...))
+			t.Chdir(filepath.Join(dir, c.workingDir))
+			checkClasses(t, strings.ReplaceAll(c.list, "@", filepath.ToSlash(dir)), storage.Options{}, c.want)
+		})
+	}
+}
+
+func TestOnlyAnAmbiguousListOfPathsWarns(t *testing.T) {
+	t.Chdir(inDirectory(t, photos("a/cat", "a/dog", "b/cat", "b/dog", "more/c/cat", "more/c/dog")))
+	for list, want := range map[string]int{"{a,b}": 1, "{a,more/c}": 0, "{a/cat,b/dog}": 0} {
+		var warnings []string
+		mustOpen(t, list, storage.Options{Cache: t.TempDir(), Warn: func(message string) { warnings = append(warnings, message) }})
+		if len(warnings) != want || want > 0 && !strings.Contains(warnings[0], "read as several datasets") {
+			t.Errorf("%s: got the warnings %q, want %d", list, warnings, want)
+		}
+	}
+}
+
 func TestCorrectionsInsideZipArchivesApplyToLaterStates(t *testing.T) {
 	for split, files := range map[string]tree{
 		"val": photos("train/ant", "train/bee", "val/images"),

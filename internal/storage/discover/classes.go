@@ -155,12 +155,17 @@ func (s *search) findClasses(ctx context.Context, d *Found, splits splitFiles, d
 			}
 		}
 	}
-	var ownClasses []string
-	for _, c := range own.classesByFile(samples, dir, map[string]bool{}) {
-		if c.name != "" {
-			ownClasses = append(ownClasses, c.name)
+	// The sibling splits of a list are found with the same list, so they need the same rules.
+	isList := len(samples) == 1 && s.isOneSplit() && source.IsList(s.path)
+	classify := func(in *search, samples splitFiles, dir string) (classes map[string]class, isAmbiguous bool) {
+		classes = in.classesByFile(samples, dir, maps.Clone(found.train))
+		if isList {
+			return in.classesOfList(samples.concat(samples.names()), classes)
 		}
+		return classes, false
 	}
+	classes, _ := classify(own, samples, dir)
+	ownClasses := classNames(classes)
 	var siblings []siblingSplit
 	splitDir, hasSeveralDirs := own.splitDir(), false
 	if len(splits) > 1 || len(splitDir.trainingNames()) == 0 {
@@ -172,7 +177,7 @@ func (s *search) findClasses(ctx context.Context, d *Found, splits splitFiles, d
 		found.wasTrainingOverlooked = len(siblings) > 0 && (hasSeveralDirs || !splitDir.isNamedLikeSplit() || siblings[0].hasBrokenLinks)
 		if hasTraining := len(siblings) > 0 && siblings[0].isTraining; !hasTraining && failure == nil {
 			var training []siblingSplit
-			if training, failure = splitDir.listClassesBeside(ctx, d.Format, slices.Min(ownClasses)); training != nil {
+			if training, failure = splitDir.listClassesBeside(ctx, d.Format, ownClasses[0]); training != nil {
 				siblings, found.wasTrainingOverlooked = append(training, siblings...), true
 			}
 		}
@@ -187,11 +192,12 @@ func (s *search) findClasses(ctx context.Context, d *Found, splits splitFiles, d
 		}
 		sibling := newSearch(split.path, split.samples)
 		representatives, _ := sibling.pickRepresentatives(splitFiles{"train": sibling.files})
-		add(split.isTraining, representatives["train"], sibling.classesByFile(representatives, "", maps.Clone(found.train)))
+		classes, _ := classify(sibling, representatives, "")
+		add(split.isTraining, representatives["train"], classes)
 	}
-	classes := own.classesByFile(samples, dir, maps.Clone(found.train))
-	if len(samples) == 1 && s.isOneSplit() {
-		s.useClassesOfListedDatasets(ctx, samples, classes)
+	classes, isAmbiguous := classify(own, samples, dir) // the training classes are now known
+	if isAmbiguous {
+		warnAboutListedDatasets(ctx, classes)
 	}
 	if len(siblings) > 0 && !splitDir.isNamedLikeSplit() && !sharesClass(found.train, classes) { // pretrain/ is unrelated to pretest/
 		siblings, found.wasTrainingOverlooked = nil, false
@@ -391,6 +397,15 @@ func (s *search) pickRepresentatives(samples splitFiles) (representatives splitF
 // class holds a sample's class name and the parent (root) of its class directory.
 type class struct{ name, root string }
 
+// classOf returns the class of a sample. rest is the end of its path, from its class directory on.
+func classOf(sample source.File, rest string) class {
+	c := class{root: strings.TrimSuffix(sample.Name[:len(sample.Name)-len(rest)], "/")}
+	if name, _, ok := strings.Cut(rest, "/"); ok {
+		c.name = name
+	}
+	return c
+}
+
 // classesByFile maps the file name of each sample to its class. dir is the config's data directory. known contains
 // the class names found in other splits; when classesByFile resolves the samples split by split, it adds their
 // classes to known.
@@ -410,9 +425,9 @@ func (s *search) classesByFile(samples splitFiles, dir string, known map[string]
 		}
 		for i, rest := range trimmed {
 			f := samples[split][i]
-			c := class{root: strings.TrimSuffix(f.Name[:len(f.Name)-len(rest)], "/")}
-			if name, _, ok := strings.Cut(rest, "/"); ok {
-				c.name, known[name] = name, true
+			c := classOf(f, rest)
+			if c.name != "" {
+				known[c.name] = true
 			}
 			classes[f.Name] = c
 		}

@@ -55,6 +55,12 @@ func Expand(name string) ([]string, error) {
 	return all, nil
 }
 
+// IsList reports whether name is a list of paths, such as {a,b/*.jpg}: one brace expression, with nothing before or after it.
+func IsList(name string) bool {
+	_, end := splitAlternatives(name)
+	return strings.HasPrefix(name, "{") && end == len(name)
+}
+
 // splitAlternatives splits the brace expression at the start of text at its top-level commas. end is the index after
 // the closing brace, or 0 if the brace is unmatched.
 func splitAlternatives(text string) (parts []string, end int) {
