@@ -32,7 +32,7 @@ const headStart = time.Second
 // checkStep updates s for a step, and returns an error if the GPU has failed, or the step has timed out because of other ranks.
 func (g *Group) checkStep(call *pendingCall, s *stall) error {
 	if isAdvancing, err := g.isAdvancing(call, s); err != nil {
-		return err
+		return fmt.Errorf("nccl: %s: %w", call.name, err)
 	} else if isAdvancing {
 		s.since, s.checked = time.Now(), false
 	}
