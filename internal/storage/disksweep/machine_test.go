@@ -182,20 +182,23 @@ func (m *machine) finish(report faildisk.Report) outcome {
 	return got
 }
 
-// chooseOps returns the workload's operations that match, or a sample of them that includes every sync.
+// chooseOps returns the workload's operations that match, or a sample of them. That includes the first and, unless the workload
+// is slow, every sync.
 func (m *machine) chooseOps(t *testing.T, match func(faildisk.Op) bool) (ops []faildisk.Op) {
-	stride := long.PickNightly(t, 1, max(5, m.stride))
+	shortestStride := 1
 	if m.isSlow {
-		stride *= 10
+		shortestStride = 10
 	}
+	stride := long.PickNightly(t, shortestStride, max(7, m.stride))
 	matches := 0
 	for _, op := range m.usualOps {
 		if !match(op) || strings.HasPrefix(op.Path, "cache") && !m.testsCache {
 			continue
 		}
-		if matches++; matches%stride == 0 || op.Name == "fsync" && !m.isSlow {
+		if matches%stride == 0 || op.Name == "fsync" && !m.isSlow {
 			ops = append(ops, op)
 		}
+		matches++
 	}
 	return ops
 }

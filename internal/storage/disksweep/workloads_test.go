@@ -24,7 +24,7 @@ type workload struct {
 	writes     bool   // whether the result is stored, and must survive a power cut
 	testsCache bool   // whether the cache's operations fail too; they are much the same in all workloads
 	datasetDir string // set if the command also looks at files outside the dataset's directory
-	stride     int    // the long tests try one operation in so many; at least 5
+	stride     int    // the long tests try one operation in so many; at least 7
 	isSlow     bool   // whether even the nightly tests try only a sample
 }
 
@@ -193,7 +193,7 @@ func outputWorkloads() []workload {
 		{name: "checkpoints", command: "job save", after: []string{"job load"}, expect: `best is "step-2`},
 		{name: "train", files: images, command: train, outputFiles: "out/run/latest out/run/step-4/model.safetensors out/log/rank-0.txt",
 			expect: "step-4", stride: 41},
-		{name: "python_write", files: twoCSVs, command: write, outputFiles: table, expect: "part-00002.arrow", isSlow: true},
+		{name: "python_write", files: twoCSVs, command: write, outputFiles: table, expect: "part-00002.arrow", stride: 41, isSlow: true},
 	}
 	for i := range outputs {
 		outputs[i].writes, outputs[i].stride = true, max(11, outputs[i].stride)

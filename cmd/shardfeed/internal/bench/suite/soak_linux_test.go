@@ -39,7 +39,7 @@ func runTinySoak(t *testing.T, validateEvery int, original, replacement string) 
 const resumeLine = `loader.load_state_dict(checkpoint["loader"])`
 
 func TestSoakReportsAllMetrics(t *testing.T) {
-	long.Nightly(t)
+	long.Test(t)
 	results, err := runTinySoak(t, 4, "", "")
 	if err != nil || len(results) != 6 {
 		t.Fatalf("got %v, %v; want 6 results", results, err)
