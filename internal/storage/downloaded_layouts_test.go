@@ -95,6 +95,16 @@ func TestListsOfPathsFindTheirClasses(t *testing.T) {
 		{"a/cat a/dog b/cat b/dog", "a", "{.,../b}", classResult{8, "cat=0 dog=1", false}},
 		{"cat dog", "cat", "{.,../dog}", classResult{4, "cat=0 dog=1", false}},
 		{"cat/images dog/images", ".", "{cat/images,dog/images}", classResult{4, "cat=0 dog=1", true}},
+		{"a/cat b/cat", ".", "{a/cat,b/cat}", classResult{4, "cat=0", false}},
+		{"a/0 b/1", ".", "{a/0,b/1}", classResult{4, "0=0 1=1", false}},
+		{"a/cat/images a/dog/images b/cat/images", ".", "{a/cat,a/dog,b/cat}", classResult{6, "cat=0 dog=1", true}},
+		{"a/cat a/dog b/cat", ".", "{a,b}", classResult{6, "cat=0 dog=1", false}},
+		{"a/cat a/dog b/cat", ".", "{a,b/cat/0.jpg}", classResult{5, "cat=0 dog=1", true}},
+		{"a/cat a/dog b/owl", ".", "{a,b/owl}", classResult{6, "cat=0 dog=1 owl=2", true}},
+		{"a/cat b/dog", "a", "{cat/0.jpg,../b/dog/0.jpg}", classResult{2, "cat=0 dog=1", false}},
+		{"a/photos/cat a/photos/dog more/b/cat", ".", "{a,more/b}", classResult{6, "cat=0 dog=1", true}},
+		{"train/f0/ant train/f0/cat train/f1/cat train/f1/dog val/f0/cat val/f1/dog", "val", "{f0,f1}", classResult{4, "cat=1 dog=2", false}},
+		{"train/cat train/dog train/dog/puppies val/cat val/dog", "val", "{cat,dog}", classResult{4, "cat=0 dog=1", false}},
 		{days, ".", "{cat,dog}/*/{0.jpg,1.jpg}", classResult{8, "cat=0 dog=1", true}},
 		{days, ".", "{cat,dog}/{day,night}", classResult{8, "cat=0 dog=1", true}},
 		{days, ".", "{cat/day/0.jpg,dog/night/0.jpg,dog/day/0.jpg}", classResult{3, "cat=0 dog=1", true}},
@@ -109,9 +119,14 @@ func TestListsOfPathsFindTheirClasses(t *testing.T) {
 	}
 }
 
+func TestSplitsOfListedDatasetsAreNoClasses(t *testing.T) {
+	t.Chdir(inDirectory(t, photos("a/train/cat", "a/train/dog", "a/val/cat", "b/train/cat", "b/val/dog")))
+	checkClasses(t, "{a,b}", storage.Options{Split: "all"}, classResult{10, "cat=0 dog=1", true})
+}
+
 func TestOnlyAnAmbiguousListOfPathsWarns(t *testing.T) {
 	t.Chdir(inDirectory(t, photos("a/cat", "a/dog", "b/cat", "b/dog", "more/c/cat", "more/c/dog")))
-	for list, want := range map[string]int{"{a,b}": 1, "{a,more/c}": 0, "{a/cat,b/dog}": 0} {
+	for list, want := range map[string]int{"{a,b}": 1, "{a,a}": 0, "{a,more/c}": 0, "{a/cat,b/dog}": 0} {
 		var warnings []string
 		mustOpen(t, list, storage.Options{Cache: t.TempDir(), Warn: func(message string) { warnings = append(warnings, message) }})
 		if len(warnings) != want || want > 0 && !strings.Contains(warnings[0], "read as several datasets") {

@@ -160,7 +160,7 @@ func (s *search) findClasses(ctx context.Context, d *Found, splits splitFiles, d
 	classify := func(in *search, samples splitFiles, dir string) (classes map[string]class, isAmbiguous bool) {
 		classes = in.classesByFile(samples, dir, maps.Clone(found.train))
 		if isList {
-			return in.classesOfList(samples.concat(samples.names()), classes)
+			return in.classesOfList(samples.concat(samples.names()), classes, found.train)
 		}
 		return classes, false
 	}
@@ -250,6 +250,11 @@ func (s *search) findClasses(ctx context.Context, d *Found, splits splitFiles, d
 // mediaWords are the names of directories that say only what kind of samples they contain.
 var mediaWords = strings.Fields("audio clips img imgs photos videos wav wavs")
 
+// isGenericDir reports whether a directory has a name such as images or data, which says nothing about its samples' class.
+func isGenericDir(name string) bool {
+	return splitname.Topic(name) == "" && len(splitname.Words(name)) > 0 || slices.Contains(mediaWords, strings.ToLower(name))
+}
+
 // dropWrapperClass removes the class of a held-out split's samples if they all lie in one directory that the training split
 // lacks, and that has a generic name such as images, or the name of its parent. It reports whether it has done so.
 func dropWrapperClass(samples []source.File, classes map[string]class, training map[string]bool) bool {
@@ -257,9 +262,8 @@ func dropWrapperClass(samples []source.File, classes map[string]class, training 
 		return false
 	}
 	only := classes[samples[0].Name]
-	isGeneric := splitname.Topic(only.name) == "" && len(splitname.Words(only.name)) > 0 || slices.Contains(mediaWords, strings.ToLower(only.name))
 	isOther := func(f source.File) bool { return classes[f.Name] != only }
-	if !isGeneric && only.name != path.Base(only.root) || hasInAnyForm(training, only.name) || slices.ContainsFunc(samples, isOther) {
+	if !isGenericDir(only.name) && only.name != path.Base(only.root) || hasInAnyForm(training, only.name) || slices.ContainsFunc(samples, isOther) {
 		return false
 	}
 	for _, f := range samples {

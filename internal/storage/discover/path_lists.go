@@ -9,6 +9,7 @@ import (
 	"maps"
 	"path/filepath"
 	"slices"
+	"strings"
 
 	"github.com/shardfeed/shardfeed/internal/files/slashpath"
 	"github.com/shardfeed/shardfeed/internal/storage/format"
@@ -17,39 +18,64 @@ import (
 )
 
 // classesOfList returns the class of each sample of a list of paths, and whether the list could also mean outer, the classes
-// of the paths' common parent. A list of files has the classes in outer, like the pattern that a shell has expanded to it.
-func (s *search) classesOfList(samples []source.File, outer map[string]class) (classes map[string]class, isAmbiguous bool) {
+// of the paths' common parent. training contains the classes of the training split, if that lies elsewhere.
+func (s *search) classesOfList(samples []source.File, outer map[string]class, training map[string]bool) (_ map[string]class, isAmbiguous bool) {
 	byPath, parents := map[string][]source.File{}, map[string]bool{}
-	hasParent, listsFiles := true, false
+	hasParent, listsDirs := true, false
 	for _, f := range samples {
 		byPath[f.Root], parents[slashpath.Dir(f.Root)] = append(byPath[f.Root], f), true
 		hasParent = hasParent && filepath.IsLocal(s.relPath(f)) // the paths of {.,../more} have none
-		listsFiles = listsFiles || f.Root == f.Name
+		listsDirs = listsDirs || f.Root != f.Name
 	}
-	if hasParent && listsFiles {
+	if hasParent && !listsDirs { // a shell may have expanded a pattern to these files
 		return outer, false
 	}
-	inner, numDatasets := map[string]class{}, 0
+	inner, known := map[string]class{}, maps.Clone(training)
+	delete(known, "")        // the class of a stray file
+	var others []source.File // the samples of the paths that have at most one class
 	for _, files := range byPath {
 		own := classesBelowRoot(files)
-		if hasSeveralClasses(own) {
-			numDatasets++
-		}
 		maps.Copy(inner, own)
+		if names := classNames(own); len(names) > 1 {
+			for _, name := range names {
+				known[name] = true
+			}
+		} else {
+			others = append(others, files...)
+		}
 	}
-	switch areSiblings := hasParent && len(parents) == 1; {
-	case areSiblings && numDatasets < len(byPath): // cat and dog
+	others = slices.DeleteFunc(others, func(f source.File) bool { return hasInAnyForm(known, inner[f.Name].name) })
+	areSiblings := hasParent && len(parents) == 1
+	if areSiblings && len(others) > 0 { // cat and dog, unlike fold_0 and fold_1
 		return outer, false
-	case numDatasets > 0: // fold_0 and fold_1
-		return inner, areSiblings && !maps.Equal(inner, outer)
 	}
-	for i, name := range folder.ClassesFromPaths(samples) { // disk1/cat and disk2/dog
-		inner[samples[i].Name] = class{name, samples[i].Root}
+	for _, f := range others { // disk1/cat and disk2/dog
+		if inner[f.Name] = nearestClass(f); strings.Trim(inner[f.Name].name, ".") == "" {
+			return classesOfResolvedPaths(samples), false
+		}
 	}
-	if hasParent && !hasSeveralClasses(inner) { // cat/images and dog/images
-		return outer, false
+	return inner, areSiblings && !maps.Equal(inner, outer)
+}
+
+// nearestClass returns the first directory below the sample's Root as its class. If there is none, or it has a generic name
+// such as images, it takes the nearest directory above.
+func nearestClass(sample source.File) class {
+	at := len(sample.Name) - len(sample.Below())
+	c := classOf(sample, sample.Name[at:])
+	for at > 0 && (c.name == "" || isGenericDir(c.name)) {
+		at = strings.LastIndexByte(sample.Name[:at-1], '/') + 1
+		c = classOf(sample, sample.Name[at:])
 	}
-	return inner, false
+	return c
+}
+
+// classesOfResolvedPaths returns the classes that the reader finds by itself. Only it can name a directory such as "..".
+func classesOfResolvedPaths(samples []source.File) map[string]class {
+	classes := map[string]class{}
+	for i, name := range folder.ClassesFromPaths(samples) {
+		classes[samples[i].Name] = class{name, samples[i].Root}
+	}
+	return classes
 }
 
 // classesBelowRoot returns the class that each sample has if only its Root is opened. All samples must have the same Root.
@@ -74,8 +100,6 @@ func classNames(classes map[string]class) []string {
 	delete(names, "")
 	return slices.Sorted(maps.Keys(names))
 }
-
-func hasSeveralClasses(classes map[string]class) bool { return len(classNames(classes)) > 1 }
 
 func warnAboutListedDatasets(ctx context.Context, classes map[string]class) {
 	format.Warn(ctx, fmt.Sprintf("the listed paths are read as several datasets, with classes such as %q; "+
