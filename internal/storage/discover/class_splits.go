@@ -133,10 +133,9 @@ func mayOmitClasses(g splitGuess, relPaths []string) bool {
 	var inTraining []string
 	others := 0
 	for _, name := range level.names {
-		isGeneric := splitname.Topic(name) == "" && len(splitname.Words(name)) > 0 // such as images
 		if splitname.Has(name, "train") {
 			inTraining = append(inTraining, level.subdirs[name]...)
-		} else if !hasNonClassWord(name) && !isGeneric && !saysHoldout(name) {
+		} else if !hasNonClassWord(name) && !hasOnlyGenericWords(name) && !saysHoldout(name) {
 			others++
 		}
 	}

@@ -164,7 +164,7 @@ func (s *search) findClasses(ctx context.Context, d *Found, splits splitFiles, d
 		}
 		return classes, false
 	}
-	classes, _ := classify(own, samples, dir)
+	classes, isAmbiguous := classify(own, samples, dir)
 	ownClasses := classNames(classes)
 	var siblings []siblingSplit
 	splitDir, hasSeveralDirs := own.splitDir(), false
@@ -192,10 +192,12 @@ func (s *search) findClasses(ctx context.Context, d *Found, splits splitFiles, d
 		}
 		sibling := newSearch(split.path, split.samples)
 		representatives, _ := sibling.pickRepresentatives(splitFiles{"train": sibling.files})
-		classes, _ := classify(sibling, representatives, "")
-		add(split.isTraining, representatives["train"], classes)
+		siblingClasses, _ := classify(sibling, representatives, "")
+		add(split.isTraining, representatives["train"], siblingClasses)
 	}
-	classes, isAmbiguous := classify(own, samples, dir) // the training classes are now known
+	if len(found.train) > 0 { // the training classes may show which directories are classes
+		classes, isAmbiguous = classify(own, samples, dir)
+	}
 	if isAmbiguous {
 		warnAboutListedDatasets(ctx, classes)
 	}
@@ -252,7 +254,12 @@ var mediaWords = strings.Fields("audio clips img imgs photos videos wav wavs")
 
 // isGenericDir reports whether a directory has a name such as images or data, which says nothing about its samples' class.
 func isGenericDir(name string) bool {
-	return splitname.Topic(name) == "" && len(splitname.Words(name)) > 0 || slices.Contains(mediaWords, strings.ToLower(name))
+	return hasOnlyGenericWords(name) || slices.Contains(mediaWords, strings.ToLower(name))
+}
+
+// hasOnlyGenericWords reports whether name has words, and splitname.Topic ignores all of them.
+func hasOnlyGenericWords(name string) bool {
+	return splitname.Topic(name) == "" && len(splitname.Words(name)) > 0
 }
 
 // dropWrapperClass removes the class of a held-out split's samples if they all lie in one directory that the training split
