@@ -11,11 +11,11 @@ func (p *plan) testWindows() {
 	}
 	const wine, compare = ".ci/wine/isolated ", "./.ci/wine/compare"
 	prefix := p.isolationPrefix() + wine
-	if p.nightlySteps {
-		p.addAfterBuild(uncachedGoTest("wine", prefix+"go test -timeout 1h "+compare, goInputs(compare)))
-	} else {
-		p.addAfterBuild(uncachedGoTest("wine", prefix+"go test -short -timeout 1h "+compare, goInputs(compare)))
+	flags := "-timeout 1h " // the test compiles the command for Windows
+	if !p.nightlySteps {
+		flags = "-short " + flags
 	}
+	p.addAfterBuild(uncachedGoTest("wine", prefix+"go test "+flags+compare, goInputs(compare)))
 
 	const forWindows, underWine = "env GOOS=windows CGO_ENABLED=0 ", ` -exec "$PWD/.ci/wine/run" `
 	test := prefix + forWindows + "go test -short -timeout 40m" + underWine
