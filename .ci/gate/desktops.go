@@ -39,7 +39,7 @@ func (p *plan) testWindows() {
 // The sweeps are the tests of failing disks and of combined features, which try thousands of cases.
 const (
 	sweepTests    = "^Test(FileErrors|PowerCuts|Combinations)$"
-	sweepPackages = "./internal/storage/disksweep ./pipeline/internal/combinations"
+	sweepPackages = "./internal/storagetest/disksweep ./pipeline/internal/combinations"
 )
 
 // testPortableREADME queues nightly steps that run the README's commands in portable mode.

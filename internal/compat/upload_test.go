@@ -11,7 +11,7 @@ import (
 	"testing"
 
 	"github.com/shardfeed/shardfeed/batch"
-	"github.com/shardfeed/shardfeed/internal/storage/upload"
+	"github.com/shardfeed/shardfeed/internal/storage/write/upload"
 	"github.com/shardfeed/shardfeed/internal/testsupport/testserver"
 	"github.com/shardfeed/shardfeed/shards"
 )

@@ -25,7 +25,7 @@ func (s sourceFile) calls(name string) (found []*ast.CallExpr) {
 }
 
 func TestContextKeysAreListed(t *testing.T) {
-	isUsed := map[string]bool{} // by a name such as "internal/storage/upload.sessionKey"
+	isUsed := map[string]bool{} // by a name such as "internal/storage/write/upload.sessionKey"
 	row := regexp.MustCompile("(?m)^\\| `([\\w/]+)` \\| `(\\w+)` \\|")
 	for _, match := range row.FindAllStringSubmatch(readFiles(t, ".md")[contextKeysPage], -1) {
 		isUsed[match[1]+"."+match[2]] = false
@@ -60,7 +60,7 @@ func TestContextKeysAreListed(t *testing.T) {
 
 func TestOnlyEntryPointsStartStorageSessions(t *testing.T) {
 	for _, s := range parseSources(t) {
-		if s.test || slices.Contains([]string{"internal/storage", "internal/storage/upload", "internal/storage/source/sourcetest"}, s.pkg) {
+		if s.test || slices.Contains([]string{"internal/storage", "internal/storage/write/upload", "internal/storage/source/sourcetest"}, s.pkg) {
 			continue
 		}
 		for _, call := range s.calls("source.With") {

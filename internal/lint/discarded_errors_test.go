@@ -26,7 +26,7 @@ var mayDiscardErrors = map[string]string{
 	"examples": "they are short on purpose", "internal/testsupport": "it serves tests", "internal/cudasim": "it serves tests",
 	"internal/platform": "it inspects the machine", "internal/waiting": "it inspects the machine", "pinned": "it inspects the machine",
 	"trainer/ranks": "it inspects the machine", "cmd/shardfeed/internal/doctor": "it inspects the machine",
-	"internal/files/cachedir": "the cache is verified when it is read", "internal/storage/filecopy": "the original is read instead",
+	"internal/files/cachedir": "the cache is verified when it is read", "internal/storage/cache/filecopy": "the original is read instead",
 	"internal/engine/groups": "it caches what can be computed again", "cmd/shardfeed/internal/mnist": "it caches what can be computed again",
 	"internal/storage/cache/related.go": "it only reuses other cache entries", "cmd/shardfeed/internal/cache": "it only lists and removes the cache",
 	"internal/storage/source/header_cache.go": "the file is read instead", "internal/storage/source/listing_cache.go": "the server is asked instead",

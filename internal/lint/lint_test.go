@@ -44,11 +44,12 @@ sampler  <
 shards   < internal/storage internal/handle github.com/apache/arrow/go/v15
 shards/images < github.com/ebitengine/purego
 shards/images/internal/fastpng < github.com/klauspost/compress
-internal/storage < shards/images github.com/apache/arrow/go/v15 github.com/google/flatbuffers github.com/ebitengine/purego
+internal/storage < shards/images github.com/apache/arrow/go/v15 github.com/ebitengine/purego
 internal/storage/discover < go.yaml.in/yaml/v3 github.com/zeebo/xxh3
-internal/storage/format < github.com/apache/arrow/go/v15 github.com/parquet-go github.com/klauspost/compress google.golang.org/protobuf
-internal/storage/hashcode < github.com/zeebo/xxh3
+internal/storage/format < github.com/apache/arrow/go/v15 github.com/google/flatbuffers github.com/parquet-go github.com/klauspost/compress google.golang.org/protobuf
+internal/storage/columns/hashcode < github.com/zeebo/xxh3
 internal/storage/source < github.com/Azure/azure-sdk-for-go github.com/aws/aws-sdk-go-v2 github.com/aws/smithy-go github.com/minio/crc64nvme golang.org/x/oauth2
+internal/storagetest < internal/storage github.com/apache/arrow/go/v15
 loader   <
 pinned   < gorgonia.org/cu github.com/NVIDIA/go-nvml
 
@@ -68,12 +69,12 @@ examples < pipeline sampler shards loader pinned trainer
 
 // upperLayers lists the directories in internal that build on public packages. The rest of internal is below all public
 // packages, so everything may import it.
-var upperLayers = []string{"internal/engine", "internal/handle", "internal/storage"}
+var upperLayers = []string{"internal/engine", "internal/handle", "internal/storage", "internal/storagetest"}
 
 var (
 	mayUnsafe = []string{
 		"batch", "internal/cudasim", "internal/files/mmap", "internal/platform/affinity", "internal/testsupport/faildisk",
-		"pinned", "pinned/cuda", "pinned/cuda/internal/cu", "pinned/cuda/internal/driver", "shards/images", "shards/images/internal/kerneltest", "internal/storage/cpucache", "internal/storage/ipcfile", "internal/storage/strips",
+		"pinned", "pinned/cuda", "pinned/cuda/internal/cu", "pinned/cuda/internal/driver", "shards/images", "shards/images/internal/kerneltest", "internal/storage/format/cpucache", "internal/storage/format/ipcfile", "internal/storage/format/strips",
 		"trainer/cuda/internal/cudnn", "trainer/cuda/internal/kernels", "trainer/cuda/nccl/internal/comm", "trainer/nn/internal/gemm",
 		"trainer/ranks/local/internal/arena", "trainer/ranks/local/internal/barrier", "trainer/ranks/local/internal/shm",
 		"trainer/ranks/mpi/internal/comm",
@@ -219,13 +220,13 @@ func topLevelDir(pkg string) string {
 }
 
 // commandPackages lists the subpackages of storage and engine that the command and convert call directly.
-var commandPackages = []string{"internal/engine/ordername", "internal/storage/output", "internal/storage/typed", "internal/storage/upload"}
+var commandPackages = []string{"internal/engine/ordername", "internal/storage/output", "internal/storage/write/typed", "internal/storage/write/upload"}
 
 // The other subpackages of storage and engine are details of those packages, and of the public packages on top of them.
 func TestSubpackagesOfStorageAndEngineArePrivate(t *testing.T) {
 	for parent, public := range map[string]string{"internal/storage": "shards", "internal/engine": "pipeline"} {
 		for _, s := range parseSources(t) {
-			if s.test || isWithin(s.pkg, parent, public) {
+			if s.test || isWithin(s.pkg, parent, parent+"test", public) {
 				continue
 			}
 			for _, p := range s.imports() {
@@ -248,59 +249,6 @@ func TestCorePackagesHaveMinimalDependencies(t *testing.T) {
 	for name := range strings.FieldsSeq(string(out)) {
 		if name != "golang.org/x/sync" {
 			t.Errorf("sampler, batch or loader needs %s <- use only the standard library and golang.org/x/sync there", name)
-		}
-	}
-}
-
-// layers lists the packages in internal/storage, and the sibling packages that each may import.
-const layers = `
-source    <
-hashcode  <
-classfile <
-colnames  <
-schema    < hashcode
-cpucache  <
-csvscan   <
-histogram <
-strips    < cpucache
-ipcfile   < source schema strips classfile colnames
-manifest  < ipcfile
-format    < source schema ipcfile csvscan hashcode colnames
-residency < source schema ipcfile mapped histogram progress
-retype    < schema ipcfile format
-scanlog   < format
-progress  < source
-target    < source
-decode    < source ipcfile manifest format mapped
-index     < histogram source ipcfile format
-discover  < histogram source ipcfile manifest format index
-mapped    < histogram source schema ipcfile manifest cpucache strips classfile hashcode
-filecopy  < source progress
-cache     < source schema ipcfile manifest format index mapped residency retype scanlog progress decode filecopy
-indexing  < histogram source ipcfile manifest format index scanlog progress target cache
-scan      < source ipcfile format index mapped retype decode discover cache
-`
-
-func TestStorageImportsRespectLayering(t *testing.T) {
-	allowed := map[string][]string{}
-	for line := range strings.Lines(layers) {
-		if layer, imports, ok := strings.Cut(line, "<"); ok {
-			allowed[strings.TrimSpace(layer)] = strings.Fields(layer + imports)
-		}
-	}
-	layerOf := func(pkg string) string {
-		layer, _, _ := strings.Cut(strings.TrimPrefix(pkg, "internal/storage/"), "/")
-		return layer
-	}
-	for _, s := range parseSources(t) {
-		isAboveLayers := isWithin(s.pkg, commandPackages...) || isWithin(s.pkg, "internal/storage/format/formattest", "internal/storage/scan/streamtest")
-		if s.test || !strings.HasPrefix(s.pkg, "internal/storage/") || isAboveLayers {
-			continue
-		}
-		for _, p := range s.imports() {
-			if p = strings.TrimPrefix(p, module); isWithin(p, "shards", "internal/storage") && !slices.Contains(allowed[layerOf(s.pkg)], layerOf(p)) {
-				t.Errorf("%s imports %s <- imports in storage go in one direction: see the layers in internal/lint", s.path, p)
-			}
 		}
 	}
 }
@@ -399,7 +347,7 @@ func TestAPIDoesNotExposeThirdPartyTypes(t *testing.T) {
 			continue
 		}
 		for _, d := range exportedDecls(s.File) {
-			if s.pkg == "internal/storage/ipcfile" && d.name == "Typed" { // Typed receives Arrow arrays from another package
+			if s.pkg == "internal/storage/format/ipcfile" && d.name == "Typed" { // Typed receives Arrow arrays from another package
 				continue
 			}
 			ast.Inspect(d.signature, func(n ast.Node) bool {

@@ -3,8 +3,8 @@ package storage
 import (
 	"github.com/shardfeed/shardfeed/internal/files/cachedir"
 	"github.com/shardfeed/shardfeed/internal/remote/redact"
+	"github.com/shardfeed/shardfeed/internal/storage/cache/filecopy"
 	"github.com/shardfeed/shardfeed/internal/storage/discover"
-	"github.com/shardfeed/shardfeed/internal/storage/filecopy"
 	"github.com/shardfeed/shardfeed/internal/storage/format"
 	"github.com/shardfeed/shardfeed/internal/storage/format/all"
 	"github.com/shardfeed/shardfeed/internal/storage/source"

@@ -5,11 +5,11 @@ import (
 	"slices"
 
 	"github.com/shardfeed/shardfeed/internal/base/fault"
+	"github.com/shardfeed/shardfeed/internal/storage/columns/hashcode"
 	"github.com/shardfeed/shardfeed/internal/storage/format"
 	"github.com/shardfeed/shardfeed/internal/storage/format/all"
-	"github.com/shardfeed/shardfeed/internal/storage/hashcode"
+	"github.com/shardfeed/shardfeed/internal/storage/format/ipcfile"
 	"github.com/shardfeed/shardfeed/internal/storage/index"
-	"github.com/shardfeed/shardfeed/internal/storage/ipcfile"
 )
 
 // This file applies the column type hash:N to Options and indexes. Package format hashes the values.

@@ -13,13 +13,13 @@ import (
 	"github.com/shardfeed/shardfeed/internal/files/disk"
 	"github.com/shardfeed/shardfeed/internal/files/slashpath"
 	"github.com/shardfeed/shardfeed/internal/remote/redact"
+	"github.com/shardfeed/shardfeed/internal/storage/cache/indexing"
+	"github.com/shardfeed/shardfeed/internal/storage/columns/schema"
 	"github.com/shardfeed/shardfeed/internal/storage/discover"
 	"github.com/shardfeed/shardfeed/internal/storage/format/arrow"
-	"github.com/shardfeed/shardfeed/internal/storage/indexing"
-	"github.com/shardfeed/shardfeed/internal/storage/ipcfile"
+	"github.com/shardfeed/shardfeed/internal/storage/format/ipcfile"
+	"github.com/shardfeed/shardfeed/internal/storage/index/scanlog"
 	"github.com/shardfeed/shardfeed/internal/storage/mapped"
-	"github.com/shardfeed/shardfeed/internal/storage/scanlog"
-	"github.com/shardfeed/shardfeed/internal/storage/schema"
 	"github.com/shardfeed/shardfeed/internal/storage/source"
 )
 

@@ -8,7 +8,7 @@ import (
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/storage"
-	"github.com/shardfeed/shardfeed/internal/storage/histogram"
+	"github.com/shardfeed/shardfeed/internal/storage/columns/histogram"
 	"github.com/shardfeed/shardfeed/internal/storage/index"
 )
 

@@ -12,9 +12,9 @@ import (
 	"github.com/shardfeed/shardfeed/internal/storage/format"
 	"github.com/shardfeed/shardfeed/internal/storage/format/all"
 	"github.com/shardfeed/shardfeed/internal/storage/format/csv"
+	"github.com/shardfeed/shardfeed/internal/storage/format/retype"
 	"github.com/shardfeed/shardfeed/internal/storage/index"
 	"github.com/shardfeed/shardfeed/internal/storage/mapped"
-	"github.com/shardfeed/shardfeed/internal/storage/retype"
 	"github.com/shardfeed/shardfeed/internal/storage/source"
 )
 

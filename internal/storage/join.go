@@ -11,12 +11,12 @@ import (
 	"github.com/shardfeed/shardfeed/internal/files/atomicdir"
 	"github.com/shardfeed/shardfeed/internal/files/disk"
 	"github.com/shardfeed/shardfeed/internal/files/slashpath"
-	"github.com/shardfeed/shardfeed/internal/storage/classfile"
-	"github.com/shardfeed/shardfeed/internal/storage/histogram"
-	"github.com/shardfeed/shardfeed/internal/storage/ipcfile"
-	"github.com/shardfeed/shardfeed/internal/storage/manifest"
+	"github.com/shardfeed/shardfeed/internal/storage/columns/classfile"
+	"github.com/shardfeed/shardfeed/internal/storage/columns/histogram"
+	"github.com/shardfeed/shardfeed/internal/storage/columns/schema"
+	"github.com/shardfeed/shardfeed/internal/storage/format/ipcfile"
+	"github.com/shardfeed/shardfeed/internal/storage/index/manifest"
 	"github.com/shardfeed/shardfeed/internal/storage/mapped"
-	"github.com/shardfeed/shardfeed/internal/storage/schema"
 )
 
 // Join implements shards.Join.

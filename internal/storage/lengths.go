@@ -6,8 +6,8 @@ import (
 	"math"
 	"slices"
 
+	"github.com/shardfeed/shardfeed/internal/storage/columns/histogram"
 	"github.com/shardfeed/shardfeed/internal/storage/discover"
-	"github.com/shardfeed/shardfeed/internal/storage/histogram"
 )
 
 // LengthsIn returns the lengths of rows first to end-1 in a list column, after truncation to Options.MaxLength

@@ -8,8 +8,8 @@ import (
 	"github.com/shardfeed/shardfeed/internal/base/fault"
 	"github.com/shardfeed/shardfeed/internal/rows/traits"
 	"github.com/shardfeed/shardfeed/internal/storage/cache"
+	"github.com/shardfeed/shardfeed/internal/storage/columns/histogram"
 	"github.com/shardfeed/shardfeed/internal/storage/format"
-	"github.com/shardfeed/shardfeed/internal/storage/histogram"
 	"github.com/shardfeed/shardfeed/internal/storage/mapped"
 )
 

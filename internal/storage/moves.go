@@ -6,8 +6,8 @@ import (
 	"strings"
 
 	"github.com/shardfeed/shardfeed/internal/rows/traits"
+	"github.com/shardfeed/shardfeed/internal/storage/columns/schema"
 	"github.com/shardfeed/shardfeed/internal/storage/format"
-	"github.com/shardfeed/shardfeed/internal/storage/schema"
 )
 
 // columnPermutation returns the mapping from the batch column order, given by columns, back to the hash

@@ -11,12 +11,12 @@ import (
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/rows/skipping"
 	"github.com/shardfeed/shardfeed/internal/storage/cache"
+	"github.com/shardfeed/shardfeed/internal/storage/columns/schema"
 	"github.com/shardfeed/shardfeed/internal/storage/discover"
 	"github.com/shardfeed/shardfeed/internal/storage/format"
 	"github.com/shardfeed/shardfeed/internal/storage/mapped"
-	"github.com/shardfeed/shardfeed/internal/storage/progress"
-	"github.com/shardfeed/shardfeed/internal/storage/schema"
 	"github.com/shardfeed/shardfeed/internal/storage/source"
+	"github.com/shardfeed/shardfeed/internal/storage/source/progress"
 )
 
 // Options mirrors shards.Options, which documents the fields that both have.

@@ -2,7 +2,7 @@ package storage
 
 import (
 	"github.com/shardfeed/shardfeed/internal/remote/redact"
-	"github.com/shardfeed/shardfeed/internal/storage/progress"
+	"github.com/shardfeed/shardfeed/internal/storage/source/progress"
 )
 
 // startProgressMonitor configures o to track the bytes read, and to report them to o.Progress and o.Stalled. Call

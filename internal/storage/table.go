@@ -18,7 +18,7 @@ import (
 	"github.com/shardfeed/shardfeed/internal/footprint"
 	"github.com/shardfeed/shardfeed/internal/rows/traits"
 	"github.com/shardfeed/shardfeed/internal/storage/cache"
-	"github.com/shardfeed/shardfeed/internal/storage/ipcfile"
+	"github.com/shardfeed/shardfeed/internal/storage/format/ipcfile"
 	"github.com/shardfeed/shardfeed/internal/storage/mapped"
 )
 

@@ -11,7 +11,7 @@ import (
 	"github.com/shardfeed/shardfeed/internal/rows/partial"
 	"github.com/shardfeed/shardfeed/internal/storage/cache"
 	"github.com/shardfeed/shardfeed/internal/storage/discover"
-	"github.com/shardfeed/shardfeed/internal/storage/ipcfile"
+	"github.com/shardfeed/shardfeed/internal/storage/format/ipcfile"
 	"github.com/shardfeed/shardfeed/internal/storage/mapped"
 )
 

@@ -5,7 +5,7 @@ import (
 	"slices"
 
 	"github.com/shardfeed/shardfeed/batch"
-	"github.com/shardfeed/shardfeed/internal/storage/typed"
+	"github.com/shardfeed/shardfeed/internal/storage/write/typed"
 	"github.com/shardfeed/shardfeed/internal/value"
 	"github.com/shardfeed/shardfeed/internal/value/coltype"
 )

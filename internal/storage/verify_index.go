@@ -6,8 +6,8 @@ import (
 
 	"github.com/shardfeed/shardfeed/internal/storage/cache"
 	"github.com/shardfeed/shardfeed/internal/storage/format"
+	"github.com/shardfeed/shardfeed/internal/storage/format/retype"
 	"github.com/shardfeed/shardfeed/internal/storage/index"
-	"github.com/shardfeed/shardfeed/internal/storage/retype"
 )
 
 // verifyIndex reads every data file listed in the index x, and checks that it matches the index.

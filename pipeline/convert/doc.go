@@ -18,7 +18,7 @@ package convert
 // 0.1, shards of 300 rows and 2 parts. The test split has one shard and train has three. Part 0 writes the
 // test shard and the first train shard, and part 1 the other two.
 //
-// conversion.run (conversion.go) copies the rows with package internal/storage/typed, as Python's write does, so
+// conversion.run (conversion.go) copies the rows with package internal/storage/write/typed, as Python's write does, so
 // that times, decimals and nested values keep their Arrow types. It leaves the rest to package internal/storage/output,
 // which records finished work, and publishes the output when the last part is done.
 //

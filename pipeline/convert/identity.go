@@ -9,7 +9,7 @@ import (
 	"github.com/shardfeed/shardfeed/internal/engine/filesum"
 	"github.com/shardfeed/shardfeed/internal/files/job"
 	"github.com/shardfeed/shardfeed/internal/files/slashpath"
-	"github.com/shardfeed/shardfeed/internal/storage/upload"
+	"github.com/shardfeed/shardfeed/internal/storage/write/upload"
 )
 
 // identity describes the input and options of a conversion, on which all of its parts (processes) must agree.

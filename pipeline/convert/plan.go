@@ -4,7 +4,7 @@ import (
 	"iter"
 
 	"github.com/shardfeed/shardfeed/batch"
-	"github.com/shardfeed/shardfeed/internal/storage/upload"
+	"github.com/shardfeed/shardfeed/internal/storage/write/upload"
 )
 
 // This file decides which shards this process writes. The rows are divided into splits, such as test and train.

@@ -10,9 +10,9 @@ import (
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/rows/traits"
+	"github.com/shardfeed/shardfeed/internal/storage/columns/schema"
 	"github.com/shardfeed/shardfeed/internal/storage/format"
 	arrowfile "github.com/shardfeed/shardfeed/internal/storage/format/arrow"
-	"github.com/shardfeed/shardfeed/internal/storage/schema"
 	"github.com/shardfeed/shardfeed/shards"
 )
 

@@ -50,7 +50,7 @@
 //  3. It publishes the request in its record, and returns the shortfall. A goroutine in each
 //     process watches the ledger, and wakes the accounts that hold chunks (watch.go).
 //
-// Package internal/storage/residency then takes over, since only a table knows which of its mapped chunks it needs
+// Package internal/storage/cache/residency then takes over, since only a table knows which of its mapped chunks it needs
 // last. It unmaps a chunk, and calls Release to have it removed.
 //
 // Removing a mapped file would free no space, so ledger.removeChunk skips chunks that any process is using. A claim

@@ -10,7 +10,7 @@ import (
 	"sync"
 
 	"github.com/shardfeed/shardfeed/internal/storage/format"
-	"github.com/shardfeed/shardfeed/internal/storage/retype"
+	"github.com/shardfeed/shardfeed/internal/storage/format/retype"
 )
 
 // collectCategories adds the category names of each part to all, and then calls visit for that part, possibly from several

@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"github.com/shardfeed/shardfeed/internal/files/cachedir"
-	"github.com/shardfeed/shardfeed/internal/storage/residency"
+	"github.com/shardfeed/shardfeed/internal/storage/cache/residency"
 )
 
 func TestChunkIsNotDecodedWithoutItsReservation(t *testing.T) {

@@ -2,7 +2,7 @@ package cache
 
 import (
 	"github.com/shardfeed/shardfeed/internal/files/cachedir"
-	"github.com/shardfeed/shardfeed/internal/storage/filecopy"
+	"github.com/shardfeed/shardfeed/internal/storage/cache/filecopy"
 )
 
 // newDownloads returns the cache entry for raw copies of the remote files, or nil if no copies are needed. JSON that

@@ -11,9 +11,9 @@ import (
 	"github.com/shardfeed/shardfeed/internal/encoding/stabletext"
 	"github.com/shardfeed/shardfeed/internal/storage/format"
 	"github.com/shardfeed/shardfeed/internal/storage/format/csv"
-	"github.com/shardfeed/shardfeed/internal/storage/ipcfile"
+	"github.com/shardfeed/shardfeed/internal/storage/format/ipcfile"
+	"github.com/shardfeed/shardfeed/internal/storage/index/scanlog"
 	"github.com/shardfeed/shardfeed/internal/storage/mapped"
-	"github.com/shardfeed/shardfeed/internal/storage/scanlog"
 )
 
 // identityVersion is hashed into every Identity. Incrementing it forces all interrupted write jobs to start over.

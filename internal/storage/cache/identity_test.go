@@ -4,7 +4,7 @@ import (
 	"testing"
 
 	"github.com/shardfeed/shardfeed/internal/storage/format"
-	"github.com/shardfeed/shardfeed/internal/storage/ipcfile"
+	"github.com/shardfeed/shardfeed/internal/storage/format/ipcfile"
 )
 
 // TestIdentityHashIsStable compares identityOf with a golden value. If the hash changed, writes started by an earlier

@@ -10,7 +10,7 @@ import (
 	"github.com/shardfeed/shardfeed/internal/files/inflight"
 	"github.com/shardfeed/shardfeed/internal/files/slashpath"
 	"github.com/shardfeed/shardfeed/internal/storage/format"
-	"github.com/shardfeed/shardfeed/internal/storage/manifest"
+	"github.com/shardfeed/shardfeed/internal/storage/index/manifest"
 	"github.com/shardfeed/shardfeed/internal/storage/mapped"
 	"github.com/shardfeed/shardfeed/internal/storage/source"
 )

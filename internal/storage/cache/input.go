@@ -8,7 +8,7 @@ import (
 
 	"github.com/shardfeed/shardfeed/internal/base/parallel"
 	"github.com/shardfeed/shardfeed/internal/files/inflight"
-	"github.com/shardfeed/shardfeed/internal/storage/decode"
+	"github.com/shardfeed/shardfeed/internal/storage/cache/decode"
 	"github.com/shardfeed/shardfeed/internal/storage/format"
 	"github.com/shardfeed/shardfeed/internal/storage/index"
 	"github.com/shardfeed/shardfeed/internal/storage/source"

@@ -14,11 +14,11 @@ import (
 	"github.com/shardfeed/shardfeed/internal/encoding/stabletext"
 	"github.com/shardfeed/shardfeed/internal/files/inflight"
 	"github.com/shardfeed/shardfeed/internal/files/slashpath"
-	"github.com/shardfeed/shardfeed/internal/storage/decode"
+	"github.com/shardfeed/shardfeed/internal/storage/cache/decode"
 	"github.com/shardfeed/shardfeed/internal/storage/format"
-	"github.com/shardfeed/shardfeed/internal/storage/progress"
-	"github.com/shardfeed/shardfeed/internal/storage/scanlog"
+	"github.com/shardfeed/shardfeed/internal/storage/index/scanlog"
 	"github.com/shardfeed/shardfeed/internal/storage/source"
+	"github.com/shardfeed/shardfeed/internal/storage/source/progress"
 )
 
 // listedPart is a format.Part found by a scan, together with its address and its scan log key.

@@ -8,7 +8,7 @@ import (
 
 	"github.com/shardfeed/shardfeed/internal/files/cachedir"
 	"github.com/shardfeed/shardfeed/internal/files/slashpath"
-	"github.com/shardfeed/shardfeed/internal/storage/progress"
+	"github.com/shardfeed/shardfeed/internal/storage/source/progress"
 )
 
 // load reads the dataset's schema and row counts from the cache entry. If the entry is missing or corrupt, load scans

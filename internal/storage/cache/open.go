@@ -12,14 +12,14 @@ import (
 
 	"github.com/shardfeed/shardfeed/internal/files/cachedir"
 	"github.com/shardfeed/shardfeed/internal/rows/skipping"
-	"github.com/shardfeed/shardfeed/internal/storage/decode"
-	"github.com/shardfeed/shardfeed/internal/storage/filecopy"
+	"github.com/shardfeed/shardfeed/internal/storage/cache/decode"
+	"github.com/shardfeed/shardfeed/internal/storage/cache/filecopy"
+	"github.com/shardfeed/shardfeed/internal/storage/columns/schema"
 	"github.com/shardfeed/shardfeed/internal/storage/format"
+	"github.com/shardfeed/shardfeed/internal/storage/format/retype"
 	"github.com/shardfeed/shardfeed/internal/storage/mapped"
-	"github.com/shardfeed/shardfeed/internal/storage/progress"
-	"github.com/shardfeed/shardfeed/internal/storage/retype"
-	"github.com/shardfeed/shardfeed/internal/storage/schema"
 	"github.com/shardfeed/shardfeed/internal/storage/source"
+	"github.com/shardfeed/shardfeed/internal/storage/source/progress"
 )
 
 // Options configures how a dataset is decoded and read. See shards.Options for details.

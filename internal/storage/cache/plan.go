@@ -12,10 +12,10 @@ import (
 	"github.com/shardfeed/shardfeed/internal/encoding/stabletext"
 	"github.com/shardfeed/shardfeed/internal/files/cachedir"
 	"github.com/shardfeed/shardfeed/internal/files/slashpath"
-	"github.com/shardfeed/shardfeed/internal/storage/decode"
+	"github.com/shardfeed/shardfeed/internal/storage/cache/decode"
 	"github.com/shardfeed/shardfeed/internal/storage/format"
 	"github.com/shardfeed/shardfeed/internal/storage/format/json"
-	"github.com/shardfeed/shardfeed/internal/storage/scanlog"
+	"github.com/shardfeed/shardfeed/internal/storage/index/scanlog"
 )
 
 // planner opens a dataset, first building a format.Plan if the data contains JSON with inconsistent types. Each

@@ -9,9 +9,9 @@ import (
 
 	"github.com/shardfeed/shardfeed/internal/base/fault"
 	"github.com/shardfeed/shardfeed/internal/files/cachedir"
+	"github.com/shardfeed/shardfeed/internal/storage/cache/residency"
 	"github.com/shardfeed/shardfeed/internal/storage/format"
 	"github.com/shardfeed/shardfeed/internal/storage/mapped"
-	"github.com/shardfeed/shardfeed/internal/storage/residency"
 )
 
 // newReader returns a reader for a dataset whose metadata is loaded. If shouldDecodeEagerly is true and the data fits

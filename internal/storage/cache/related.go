@@ -10,7 +10,7 @@ import (
 	"github.com/shardfeed/shardfeed/internal/files/cachedir"
 	"github.com/shardfeed/shardfeed/internal/files/disk"
 	"github.com/shardfeed/shardfeed/internal/files/slashpath"
-	"github.com/shardfeed/shardfeed/internal/storage/decode"
+	"github.com/shardfeed/shardfeed/internal/storage/cache/decode"
 	"github.com/shardfeed/shardfeed/internal/storage/format"
 	"github.com/shardfeed/shardfeed/internal/storage/source"
 )

@@ -9,10 +9,10 @@ import (
 	"time"
 
 	"github.com/shardfeed/shardfeed/batch"
-	"github.com/shardfeed/shardfeed/internal/storage/decode"
+	"github.com/shardfeed/shardfeed/internal/storage/cache/decode"
 	"github.com/shardfeed/shardfeed/internal/storage/format"
-	"github.com/shardfeed/shardfeed/internal/storage/ipcfile"
-	"github.com/shardfeed/shardfeed/internal/storage/progress"
+	"github.com/shardfeed/shardfeed/internal/storage/format/ipcfile"
+	"github.com/shardfeed/shardfeed/internal/storage/source/progress"
 )
 
 // MaxResolveBytes is the size of the largest dataset that is read in full to resolve ambiguous column types. Tests

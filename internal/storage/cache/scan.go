@@ -11,9 +11,9 @@ import (
 	"github.com/shardfeed/shardfeed/internal/files/cachedir"
 	"github.com/shardfeed/shardfeed/internal/files/disk"
 	"github.com/shardfeed/shardfeed/internal/rows/runs"
-	"github.com/shardfeed/shardfeed/internal/storage/decode"
+	"github.com/shardfeed/shardfeed/internal/storage/cache/decode"
 	"github.com/shardfeed/shardfeed/internal/storage/format"
-	"github.com/shardfeed/shardfeed/internal/storage/scanlog"
+	"github.com/shardfeed/shardfeed/internal/storage/index/scanlog"
 )
 
 // scan holds the state for determining a dataset's schema and dividing its rows into chunks and shards.

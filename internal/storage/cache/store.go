@@ -13,11 +13,11 @@ import (
 	"github.com/shardfeed/shardfeed/internal/files/disk"
 	"github.com/shardfeed/shardfeed/internal/files/inflight"
 	"github.com/shardfeed/shardfeed/internal/files/mmap"
+	"github.com/shardfeed/shardfeed/internal/storage/cache/residency"
 	"github.com/shardfeed/shardfeed/internal/storage/format"
 	"github.com/shardfeed/shardfeed/internal/storage/mapped"
-	"github.com/shardfeed/shardfeed/internal/storage/progress"
-	"github.com/shardfeed/shardfeed/internal/storage/residency"
 	"github.com/shardfeed/shardfeed/internal/storage/source"
+	"github.com/shardfeed/shardfeed/internal/storage/source/progress"
 )
 
 // process tracks the memory mappings and running loads of all tables in this process.

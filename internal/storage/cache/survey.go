@@ -6,9 +6,9 @@ import (
 	"slices"
 
 	"github.com/shardfeed/shardfeed/internal/storage/format"
+	"github.com/shardfeed/shardfeed/internal/storage/format/retype"
 	"github.com/shardfeed/shardfeed/internal/storage/index"
-	"github.com/shardfeed/shardfeed/internal/storage/retype"
-	"github.com/shardfeed/shardfeed/internal/storage/scanlog"
+	"github.com/shardfeed/shardfeed/internal/storage/index/scanlog"
 	"github.com/shardfeed/shardfeed/internal/storage/source"
 )
 

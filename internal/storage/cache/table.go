@@ -4,8 +4,8 @@ import (
 	"slices"
 
 	"github.com/shardfeed/shardfeed/internal/files/cachedir"
+	"github.com/shardfeed/shardfeed/internal/storage/cache/residency"
 	"github.com/shardfeed/shardfeed/internal/storage/mapped"
-	"github.com/shardfeed/shardfeed/internal/storage/residency"
 )
 
 // completeTable is a mapped.Reader for a dataset that is fully available: either all chunks are decoded and protected

@@ -9,9 +9,9 @@ import (
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/storage/format"
-	"github.com/shardfeed/shardfeed/internal/storage/ipcfile"
-	"github.com/shardfeed/shardfeed/internal/storage/progress"
+	"github.com/shardfeed/shardfeed/internal/storage/format/ipcfile"
 	"github.com/shardfeed/shardfeed/internal/storage/source"
+	"github.com/shardfeed/shardfeed/internal/storage/source/progress"
 	_ "github.com/shardfeed/shardfeed/internal/testsupport/testenv"
 )
 

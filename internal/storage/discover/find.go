@@ -11,7 +11,7 @@ import (
 	"github.com/shardfeed/shardfeed/internal/storage/format/arrow"
 	"github.com/shardfeed/shardfeed/internal/storage/format/folder"
 	"github.com/shardfeed/shardfeed/internal/storage/index"
-	"github.com/shardfeed/shardfeed/internal/storage/manifest"
+	"github.com/shardfeed/shardfeed/internal/storage/index/manifest"
 	"github.com/shardfeed/shardfeed/internal/storage/source"
 )
 

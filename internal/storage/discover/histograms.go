@@ -8,11 +8,11 @@ import (
 	"math"
 	"path/filepath"
 
+	"github.com/shardfeed/shardfeed/internal/storage/columns/histogram"
 	"github.com/shardfeed/shardfeed/internal/storage/discover/filelist"
 	"github.com/shardfeed/shardfeed/internal/storage/format"
-	"github.com/shardfeed/shardfeed/internal/storage/histogram"
-	"github.com/shardfeed/shardfeed/internal/storage/ipcfile"
-	"github.com/shardfeed/shardfeed/internal/storage/manifest"
+	"github.com/shardfeed/shardfeed/internal/storage/format/ipcfile"
+	"github.com/shardfeed/shardfeed/internal/storage/index/manifest"
 	"github.com/shardfeed/shardfeed/internal/storage/source"
 )
 

@@ -17,7 +17,7 @@ import (
 	"github.com/shardfeed/shardfeed/internal/storage/format"
 	"github.com/shardfeed/shardfeed/internal/storage/format/webdataset"
 	"github.com/shardfeed/shardfeed/internal/storage/index"
-	"github.com/shardfeed/shardfeed/internal/storage/manifest"
+	"github.com/shardfeed/shardfeed/internal/storage/index/manifest"
 	"github.com/shardfeed/shardfeed/internal/storage/source"
 )
 

@@ -16,7 +16,7 @@ import (
 	"github.com/shardfeed/shardfeed/internal/storage/format"
 	"github.com/shardfeed/shardfeed/internal/storage/format/array"
 	"github.com/shardfeed/shardfeed/internal/storage/format/folder"
-	"github.com/shardfeed/shardfeed/internal/storage/manifest"
+	"github.com/shardfeed/shardfeed/internal/storage/index/manifest"
 	"github.com/shardfeed/shardfeed/internal/storage/source"
 )
 

@@ -18,7 +18,7 @@ import (
 	"github.com/shardfeed/shardfeed/internal/remote/scheme"
 	"github.com/shardfeed/shardfeed/internal/storage/discover/filelist"
 	"github.com/shardfeed/shardfeed/internal/storage/format"
-	"github.com/shardfeed/shardfeed/internal/storage/manifest"
+	"github.com/shardfeed/shardfeed/internal/storage/index/manifest"
 	"github.com/shardfeed/shardfeed/internal/storage/source"
 )
 

@@ -9,9 +9,9 @@ import (
 	"unicode/utf8"
 
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/storage/columns/hashcode"
 	"github.com/shardfeed/shardfeed/internal/storage/format"
-	"github.com/shardfeed/shardfeed/internal/storage/hashcode"
-	"github.com/shardfeed/shardfeed/internal/storage/ipcfile"
+	"github.com/shardfeed/shardfeed/internal/storage/format/ipcfile"
 )
 
 // The slow twin of a dictionary is a loop over the rows. Values that no row has must not reach the coder, because they

@@ -11,8 +11,8 @@ import (
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/base/fault"
 	"github.com/shardfeed/shardfeed/internal/rows/traits"
-	"github.com/shardfeed/shardfeed/internal/storage/hashcode"
-	"github.com/shardfeed/shardfeed/internal/storage/ipcfile"
+	"github.com/shardfeed/shardfeed/internal/storage/columns/hashcode"
+	"github.com/shardfeed/shardfeed/internal/storage/format/ipcfile"
 )
 
 // Hashes maps each column of type hash:N to its N.

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/shardfeed/shardfeed/batch"
-	"github.com/shardfeed/shardfeed/internal/storage/ipcfile"
+	"github.com/shardfeed/shardfeed/internal/storage/format/ipcfile"
 )
 
 // A Widening gives a column of a held-out split the type that it has in the training split. Exactly one field is set.

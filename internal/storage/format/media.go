@@ -5,7 +5,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/shardfeed/shardfeed/internal/storage/ipcfile"
+	"github.com/shardfeed/shardfeed/internal/storage/format/ipcfile"
 	"github.com/shardfeed/shardfeed/internal/storage/source"
 )
 

@@ -18,9 +18,9 @@ import (
 	"github.com/shardfeed/shardfeed/internal/storage/format"
 	"github.com/shardfeed/shardfeed/internal/storage/format/all"
 	"github.com/shardfeed/shardfeed/internal/storage/format/csv"
-	"github.com/shardfeed/shardfeed/internal/storage/format/internal/parttest"
 	"github.com/shardfeed/shardfeed/internal/storage/format/json"
 	"github.com/shardfeed/shardfeed/internal/storage/format/webdataset"
+	"github.com/shardfeed/shardfeed/internal/storagetest/parttest"
 	"github.com/shardfeed/shardfeed/internal/testsupport/long"
 	"github.com/shardfeed/shardfeed/internal/testsupport/memlimit"
 )

@@ -4,7 +4,7 @@ import (
 	"cmp"
 	"context"
 
-	"github.com/shardfeed/shardfeed/internal/storage/ipcfile"
+	"github.com/shardfeed/shardfeed/internal/storage/format/ipcfile"
 	"github.com/shardfeed/shardfeed/internal/storage/source"
 	"github.com/shardfeed/shardfeed/internal/value/coltype"
 )

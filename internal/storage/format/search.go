@@ -5,7 +5,7 @@ import (
 	"errors"
 	"slices"
 
-	"github.com/shardfeed/shardfeed/internal/storage/ipcfile"
+	"github.com/shardfeed/shardfeed/internal/storage/format/ipcfile"
 	"github.com/shardfeed/shardfeed/internal/storage/source"
 )
 

@@ -13,7 +13,7 @@ import (
 
 	"github.com/shardfeed/shardfeed/internal/base/lazy"
 	"github.com/shardfeed/shardfeed/internal/files/disk"
-	"github.com/shardfeed/shardfeed/internal/storage/histogram"
+	"github.com/shardfeed/shardfeed/internal/storage/columns/histogram"
 	"github.com/shardfeed/shardfeed/internal/storage/source"
 )
 

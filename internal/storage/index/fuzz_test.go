@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/shardfeed/shardfeed/internal/storage/histogram"
+	"github.com/shardfeed/shardfeed/internal/storage/columns/histogram"
 	"github.com/shardfeed/shardfeed/internal/storage/source"
 )
 

@@ -8,7 +8,7 @@ import (
 	"strconv"
 
 	"github.com/shardfeed/shardfeed/internal/base/lazy"
-	"github.com/shardfeed/shardfeed/internal/storage/histogram"
+	"github.com/shardfeed/shardfeed/internal/storage/columns/histogram"
 	"github.com/shardfeed/shardfeed/internal/storage/source"
 )
 

@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	"github.com/shardfeed/shardfeed/batch"
-	"github.com/shardfeed/shardfeed/internal/storage/manifest"
+	"github.com/shardfeed/shardfeed/internal/storage/index/manifest"
 )
 
 // Open must reject files whose packed columns are at different offsets within a row. A table uses the first file's

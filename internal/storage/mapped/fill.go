@@ -9,8 +9,8 @@ import (
 	"strings"
 
 	"github.com/shardfeed/shardfeed/internal/base/fault"
-	"github.com/shardfeed/shardfeed/internal/storage/ipcfile"
-	"github.com/shardfeed/shardfeed/internal/storage/schema"
+	"github.com/shardfeed/shardfeed/internal/storage/columns/schema"
+	"github.com/shardfeed/shardfeed/internal/storage/format/ipcfile"
 )
 
 // setFillValues sets the value that replaces nulls in each column, according to the table's options. If Options.Nulls

@@ -2,7 +2,7 @@ package mapped
 
 import (
 	"github.com/shardfeed/shardfeed/batch"
-	"github.com/shardfeed/shardfeed/internal/storage/strips"
+	"github.com/shardfeed/shardfeed/internal/storage/format/strips"
 )
 
 // sourceRows holds the addresses of a group of rows that are copied into a batch together.

@@ -3,8 +3,8 @@ package mapped
 import (
 	"math/bits"
 
-	"github.com/shardfeed/shardfeed/internal/storage/cpucache"
-	"github.com/shardfeed/shardfeed/internal/storage/ipcfile"
+	"github.com/shardfeed/shardfeed/internal/storage/format/cpucache"
+	"github.com/shardfeed/shardfeed/internal/storage/format/ipcfile"
 )
 
 // This file replaces the nulls of packed columns while rows are gathered. A look at each column's validity bitmap would

@@ -2,8 +2,8 @@ package mapped
 
 import (
 	"github.com/shardfeed/shardfeed/batch"
-	"github.com/shardfeed/shardfeed/internal/storage/histogram"
-	"github.com/shardfeed/shardfeed/internal/storage/manifest"
+	"github.com/shardfeed/shardfeed/internal/storage/columns/histogram"
+	"github.com/shardfeed/shardfeed/internal/storage/index/manifest"
 )
 
 // histograms builds per-shard histograms of row lengths for the integer list columns that a Writer writes.

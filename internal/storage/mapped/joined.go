@@ -8,8 +8,8 @@ import (
 	"slices"
 
 	"github.com/shardfeed/shardfeed/batch"
-	"github.com/shardfeed/shardfeed/internal/storage/ipcfile"
-	"github.com/shardfeed/shardfeed/internal/storage/schema"
+	"github.com/shardfeed/shardfeed/internal/storage/columns/schema"
+	"github.com/shardfeed/shardfeed/internal/storage/format/ipcfile"
 )
 
 // excludeDecodedColumns returns the batch columns in names that can be read in place from file. The columns that need

@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"github.com/shardfeed/shardfeed/internal/files/mmap"
-	"github.com/shardfeed/shardfeed/internal/storage/ipcfile"
-	"github.com/shardfeed/shardfeed/internal/storage/schema"
+	"github.com/shardfeed/shardfeed/internal/storage/columns/schema"
+	"github.com/shardfeed/shardfeed/internal/storage/format/ipcfile"
 )
 
 // Lengths implements Reader.

@@ -6,8 +6,8 @@ import (
 	"sort"
 
 	"github.com/shardfeed/shardfeed/batch"
-	"github.com/shardfeed/shardfeed/internal/storage/ipcfile"
-	"github.com/shardfeed/shardfeed/internal/storage/strips"
+	"github.com/shardfeed/shardfeed/internal/storage/format/ipcfile"
+	"github.com/shardfeed/shardfeed/internal/storage/format/strips"
 )
 
 // gatherPlan describes how to copy packed (row-interleaved) columns and matrices into a batch. Rows are processed in

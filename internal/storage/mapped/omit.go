@@ -2,7 +2,7 @@ package mapped
 
 import (
 	"github.com/shardfeed/shardfeed/batch"
-	"github.com/shardfeed/shardfeed/internal/storage/ipcfile"
+	"github.com/shardfeed/shardfeed/internal/storage/format/ipcfile"
 )
 
 // shardFile writes one shard file, keeping only the columns selected by WriterConfig.ShouldStore.

@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	"github.com/shardfeed/shardfeed/batch"
-	"github.com/shardfeed/shardfeed/internal/storage/manifest"
+	"github.com/shardfeed/shardfeed/internal/storage/index/manifest"
 )
 
 // Columns that ShouldStore excludes still count toward the shard size limit of 128 MiB.

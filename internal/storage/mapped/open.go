@@ -14,11 +14,11 @@ import (
 	"github.com/shardfeed/shardfeed/internal/files/inflight"
 	"github.com/shardfeed/shardfeed/internal/files/mmap"
 	"github.com/shardfeed/shardfeed/internal/files/slashpath"
-	"github.com/shardfeed/shardfeed/internal/storage/ipcfile"
-	"github.com/shardfeed/shardfeed/internal/storage/manifest"
-	"github.com/shardfeed/shardfeed/internal/storage/schema"
+	"github.com/shardfeed/shardfeed/internal/storage/columns/schema"
+	"github.com/shardfeed/shardfeed/internal/storage/format/ipcfile"
+	"github.com/shardfeed/shardfeed/internal/storage/format/strips"
+	"github.com/shardfeed/shardfeed/internal/storage/index/manifest"
 	"github.com/shardfeed/shardfeed/internal/storage/source"
-	"github.com/shardfeed/shardfeed/internal/storage/strips"
 )
 
 // Options configures a Table. Fields without a comment are documented in shards.Options.

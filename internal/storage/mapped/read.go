@@ -14,8 +14,8 @@ import (
 	"github.com/shardfeed/shardfeed/internal/base/fault"
 	"github.com/shardfeed/shardfeed/internal/files/mmap"
 	"github.com/shardfeed/shardfeed/internal/rows/padding"
-	"github.com/shardfeed/shardfeed/internal/storage/cpucache"
-	"github.com/shardfeed/shardfeed/internal/storage/ipcfile"
+	"github.com/shardfeed/shardfeed/internal/storage/format/cpucache"
+	"github.com/shardfeed/shardfeed/internal/storage/format/ipcfile"
 )
 
 // Read implements Reader.

@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	"github.com/shardfeed/shardfeed/batch"
-	"github.com/shardfeed/shardfeed/internal/storage/manifest"
+	"github.com/shardfeed/shardfeed/internal/storage/index/manifest"
 )
 
 func TestShrunkenRowsReturnAnError(t *testing.T) {

@@ -5,8 +5,8 @@ import (
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/base/share"
-	"github.com/shardfeed/shardfeed/internal/storage/ipcfile"
-	"github.com/shardfeed/shardfeed/internal/storage/schema"
+	"github.com/shardfeed/shardfeed/internal/storage/columns/schema"
+	"github.com/shardfeed/shardfeed/internal/storage/format/ipcfile"
 )
 
 // Subtable holds rows [First, End) of a Sparse table.

@@ -8,10 +8,10 @@ import (
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/files/inflight"
 	"github.com/shardfeed/shardfeed/internal/files/mmap"
-	"github.com/shardfeed/shardfeed/internal/storage/ipcfile"
-	"github.com/shardfeed/shardfeed/internal/storage/schema"
+	"github.com/shardfeed/shardfeed/internal/storage/columns/schema"
+	"github.com/shardfeed/shardfeed/internal/storage/format/ipcfile"
+	"github.com/shardfeed/shardfeed/internal/storage/format/strips"
 	"github.com/shardfeed/shardfeed/internal/storage/source"
-	"github.com/shardfeed/shardfeed/internal/storage/strips"
 )
 
 // Table reads rows from one or more memory-mapped shard files. It is safe for concurrent use.

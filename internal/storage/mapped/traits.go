@@ -2,7 +2,7 @@ package mapped
 
 import (
 	"github.com/shardfeed/shardfeed/internal/rows/traits"
-	"github.com/shardfeed/shardfeed/internal/storage/ipcfile"
+	"github.com/shardfeed/shardfeed/internal/storage/format/ipcfile"
 )
 
 // propagateTimeUnit copies the recorded time unit between a and b, which are the same column in two shards, if one of

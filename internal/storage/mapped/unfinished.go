@@ -4,7 +4,7 @@ import (
 	"bytes"
 
 	"github.com/shardfeed/shardfeed/internal/files/slashpath"
-	"github.com/shardfeed/shardfeed/internal/storage/ipcfile"
+	"github.com/shardfeed/shardfeed/internal/storage/format/ipcfile"
 )
 
 // Unfinished describes the rows of the shard that a Writer hasn't completed yet.

@@ -1,6 +1,6 @@
 package mapped
 
-import "github.com/shardfeed/shardfeed/internal/storage/ipcfile"
+import "github.com/shardfeed/shardfeed/internal/storage/format/ipcfile"
 
 // ValueFile returns the name of the media file that the given column and row refer to. It returns "" if the value is
 // not a file in a folder, or if the shard cannot be read.

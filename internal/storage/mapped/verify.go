@@ -14,9 +14,9 @@ import (
 	"github.com/shardfeed/shardfeed/internal/base/parallel"
 	"github.com/shardfeed/shardfeed/internal/files/disk"
 	"github.com/shardfeed/shardfeed/internal/files/slashpath"
-	"github.com/shardfeed/shardfeed/internal/storage/ipcfile"
-	"github.com/shardfeed/shardfeed/internal/storage/manifest"
-	"github.com/shardfeed/shardfeed/internal/storage/schema"
+	"github.com/shardfeed/shardfeed/internal/storage/columns/schema"
+	"github.com/shardfeed/shardfeed/internal/storage/format/ipcfile"
+	"github.com/shardfeed/shardfeed/internal/storage/index/manifest"
 )
 
 // Check reads and validates the entire named shard. If decode is not nil, it is called on each image. The fields and

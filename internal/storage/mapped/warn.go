@@ -7,7 +7,7 @@ import (
 
 	"github.com/shardfeed/shardfeed/internal/rows/timeunit"
 	"github.com/shardfeed/shardfeed/internal/rows/traits"
-	"github.com/shardfeed/shardfeed/internal/storage/ipcfile"
+	"github.com/shardfeed/shardfeed/internal/storage/format/ipcfile"
 )
 
 // collectWarnings returns warnings about options that are ignored or cannot be applied exactly, and the correction

@@ -8,7 +8,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/shardfeed/shardfeed/batch"
-	"github.com/shardfeed/shardfeed/internal/storage/schema"
+	"github.com/shardfeed/shardfeed/internal/storage/columns/schema"
 )
 
 // prepareWrite returns an error if the Writer is closed or has failed, or if columns does not match the table's

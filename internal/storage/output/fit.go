@@ -5,7 +5,7 @@ import (
 	"encoding/json"
 	"fmt"
 
-	"github.com/shardfeed/shardfeed/internal/storage/typed"
+	"github.com/shardfeed/shardfeed/internal/storage/write/typed"
 	"github.com/shardfeed/shardfeed/internal/value/coltype"
 )
 

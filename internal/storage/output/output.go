@@ -32,7 +32,7 @@ import (
 	"io/fs"
 
 	"github.com/shardfeed/shardfeed/internal/files/job"
-	"github.com/shardfeed/shardfeed/internal/storage/upload"
+	"github.com/shardfeed/shardfeed/internal/storage/write/upload"
 )
 
 // Job describes one part of a job. Its plan and its notes are JSON objects.

@@ -11,7 +11,7 @@ import (
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/storage"
-	"github.com/shardfeed/shardfeed/internal/storage/upload"
+	"github.com/shardfeed/shardfeed/internal/storage/write/upload"
 	_ "github.com/shardfeed/shardfeed/internal/testsupport/testenv"
 	"github.com/shardfeed/shardfeed/internal/testsupport/testserver"
 )

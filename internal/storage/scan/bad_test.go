@@ -13,7 +13,7 @@ import (
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/files/slashpath"
 	"github.com/shardfeed/shardfeed/internal/storage"
-	"github.com/shardfeed/shardfeed/internal/storage/scan/streamtest"
+	"github.com/shardfeed/shardfeed/internal/storagetest/streamtest"
 	"github.com/shardfeed/shardfeed/internal/testsupport/testserver"
 )
 

@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	"github.com/shardfeed/shardfeed/internal/storage"
-	"github.com/shardfeed/shardfeed/internal/storage/scan/streamtest"
+	"github.com/shardfeed/shardfeed/internal/storagetest/streamtest"
 )
 
 // TestWindowSpansMatchPackageDoc checks the example in the package documentation, in which three files are split into

@@ -4,9 +4,9 @@ import (
 	"slices"
 
 	"github.com/shardfeed/shardfeed/internal/base/fault"
-	"github.com/shardfeed/shardfeed/internal/storage/decode"
+	"github.com/shardfeed/shardfeed/internal/storage/cache/decode"
 	"github.com/shardfeed/shardfeed/internal/storage/format"
-	"github.com/shardfeed/shardfeed/internal/storage/retype"
+	"github.com/shardfeed/shardfeed/internal/storage/format/retype"
 )
 
 // Known is a serializable form of the schema that a stream inferred from its first rows. It lets another

@@ -18,7 +18,7 @@ import (
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/storage"
-	"github.com/shardfeed/shardfeed/internal/storage/scan/streamtest"
+	"github.com/shardfeed/shardfeed/internal/storagetest/streamtest"
 	"github.com/shardfeed/shardfeed/internal/value"
 )
 

@@ -13,8 +13,8 @@ import (
 	"github.com/shardfeed/shardfeed/internal/storage/cache"
 	"github.com/shardfeed/shardfeed/internal/storage/discover"
 	"github.com/shardfeed/shardfeed/internal/storage/format"
+	"github.com/shardfeed/shardfeed/internal/storage/format/retype"
 	"github.com/shardfeed/shardfeed/internal/storage/index"
-	"github.com/shardfeed/shardfeed/internal/storage/retype"
 	"github.com/shardfeed/shardfeed/internal/storage/source"
 )
 

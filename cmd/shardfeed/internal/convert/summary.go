@@ -6,7 +6,7 @@ import (
 	"os"
 
 	"github.com/shardfeed/shardfeed/internal/storage"
-	"github.com/shardfeed/shardfeed/internal/storage/upload"
+	"github.com/shardfeed/shardfeed/internal/storage/write/upload"
 )
 
 // summary is the JSON object that "convert --json" prints for each output directory.

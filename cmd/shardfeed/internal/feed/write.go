@@ -16,8 +16,8 @@ import (
 	"github.com/shardfeed/shardfeed/internal/base/printable"
 	"github.com/shardfeed/shardfeed/internal/remote/redact"
 	"github.com/shardfeed/shardfeed/internal/storage"
-	"github.com/shardfeed/shardfeed/internal/storage/typed"
-	"github.com/shardfeed/shardfeed/internal/storage/upload"
+	"github.com/shardfeed/shardfeed/internal/storage/write/typed"
+	"github.com/shardfeed/shardfeed/internal/storage/write/upload"
 	"github.com/shardfeed/shardfeed/internal/value/coltype"
 )
 

@@ -16,7 +16,7 @@ import (
 	"github.com/shardfeed/shardfeed/internal/base/printable"
 	"github.com/shardfeed/shardfeed/internal/files/disk"
 	"github.com/shardfeed/shardfeed/internal/remote/redact"
-	"github.com/shardfeed/shardfeed/internal/storage/upload"
+	"github.com/shardfeed/shardfeed/internal/storage/write/upload"
 )
 
 // newWriteCommand returns the hidden command behind Python's shardfeed.write. It reads rows from standard input and

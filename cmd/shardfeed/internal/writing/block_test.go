@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	"github.com/shardfeed/shardfeed/batch"
-	"github.com/shardfeed/shardfeed/internal/storage/typed"
+	"github.com/shardfeed/shardfeed/internal/storage/write/typed"
 )
 
 // newLetterSource returns a Source whose column "letter" contains "a", "b" and "c". Its Release function increments

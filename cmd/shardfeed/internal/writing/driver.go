@@ -9,7 +9,7 @@ import (
 
 	"github.com/shardfeed/shardfeed/internal/files/job"
 	"github.com/shardfeed/shardfeed/internal/storage/output"
-	"github.com/shardfeed/shardfeed/internal/storage/upload"
+	"github.com/shardfeed/shardfeed/internal/storage/write/upload"
 )
 
 // jobSummary reports the settings and progress of a write job to the Python process that coordinates it.

@@ -25,7 +25,7 @@ import (
 	"github.com/shardfeed/shardfeed/internal/files/job"
 	"github.com/shardfeed/shardfeed/internal/storage"
 	"github.com/shardfeed/shardfeed/internal/storage/output"
-	"github.com/shardfeed/shardfeed/internal/storage/upload"
+	"github.com/shardfeed/shardfeed/internal/storage/write/upload"
 	"github.com/shardfeed/shardfeed/internal/testsupport/long"
 	_ "github.com/shardfeed/shardfeed/internal/testsupport/testenv"
 	"github.com/shardfeed/shardfeed/internal/testsupport/testserver"

@@ -5,7 +5,7 @@ import (
 	"encoding/json"
 	"slices"
 
-	"github.com/shardfeed/shardfeed/internal/storage/upload"
+	"github.com/shardfeed/shardfeed/internal/storage/write/upload"
 )
 
 // Releases up to v0.5.0 wrote jobs of the versions 1 to 3, whose probes and column types cannot be reproduced.

@@ -13,7 +13,7 @@ import (
 
 	"github.com/shardfeed/shardfeed/internal/encoding/stablejson"
 	"github.com/shardfeed/shardfeed/internal/storage/output"
-	"github.com/shardfeed/shardfeed/internal/storage/typed"
+	"github.com/shardfeed/shardfeed/internal/storage/write/typed"
 	"github.com/shardfeed/shardfeed/internal/value/coltype"
 )
 

@@ -6,7 +6,7 @@ import (
 
 	"github.com/shardfeed/shardfeed/internal/encoding/stablejson"
 	"github.com/shardfeed/shardfeed/internal/storage/output"
-	"github.com/shardfeed/shardfeed/internal/storage/upload"
+	"github.com/shardfeed/shardfeed/internal/storage/write/upload"
 )
 
 // receiptName is the name of the file that marks an output as finished. It contains the final state of every part.

@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"github.com/shardfeed/shardfeed/internal/storage/format"
-	"github.com/shardfeed/shardfeed/internal/storage/format/internal/parttest"
+	"github.com/shardfeed/shardfeed/internal/storagetest/parttest"
 )
 
 // firstColumnError returns the error of the first unreadable column, or nil. A user who selects all columns would see

@@ -8,7 +8,7 @@ import (
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/storage/format"
-	"github.com/shardfeed/shardfeed/internal/storage/ipcfile"
+	"github.com/shardfeed/shardfeed/internal/storage/format/ipcfile"
 )
 
 // column returns an empty column with the field's type. rowShape is the array's shape without its first dimension.

@@ -18,7 +18,7 @@ import (
 	"github.com/shardfeed/shardfeed/internal/encoding/stablejson"
 	"github.com/shardfeed/shardfeed/internal/platform/memory"
 	"github.com/shardfeed/shardfeed/internal/storage/format"
-	"github.com/shardfeed/shardfeed/internal/storage/ipcfile"
+	"github.com/shardfeed/shardfeed/internal/storage/format/ipcfile"
 )
 
 // readValues fills c with the values of a, which must not be a list array. null marks the null rows. The result may

@@ -13,7 +13,7 @@ import (
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/storage/format"
-	"github.com/shardfeed/shardfeed/internal/storage/ipcfile"
+	"github.com/shardfeed/shardfeed/internal/storage/format/ipcfile"
 	"github.com/shardfeed/shardfeed/internal/value"
 )
 
@@ -139,7 +139,7 @@ func (e *encoder) recordOpener(t arrow.DataType) func(*ipcfile.Nodes) (ipcfile.A
 }
 
 // nextArray returns the next array, of type t, in a memory-mapped record batch, without copying it. isTyped indicates
-// that internal/storage/typed wrote the array, in which case the null type is supported too.
+// that internal/storage/write/typed wrote the array, in which case the null type is supported too.
 func nextArray(nodes *ipcfile.Nodes, t arrow.DataType, isTyped bool) (arrow.ArrayData, error) {
 	if isTyped && t.ID() == arrow.NULL {
 		length, err := nodes.NextNullArray()

@@ -10,8 +10,8 @@ import (
 	"github.com/shardfeed/shardfeed/internal/storage"
 	"github.com/shardfeed/shardfeed/internal/storage/format"
 	"github.com/shardfeed/shardfeed/internal/storage/format/array"
-	"github.com/shardfeed/shardfeed/internal/storage/format/formattest"
-	"github.com/shardfeed/shardfeed/internal/storage/format/internal/parttest"
+	"github.com/shardfeed/shardfeed/internal/storagetest/formattest"
+	"github.com/shardfeed/shardfeed/internal/storagetest/parttest"
 	_ "github.com/shardfeed/shardfeed/internal/testsupport/testenv"
 )
 

@@ -4,7 +4,7 @@ import (
 	"testing"
 
 	"github.com/shardfeed/shardfeed/internal/storage/format/arrow"
-	"github.com/shardfeed/shardfeed/internal/storage/format/formattest"
+	"github.com/shardfeed/shardfeed/internal/storagetest/formattest"
 )
 
 func TestArrowConformance(t *testing.T) {

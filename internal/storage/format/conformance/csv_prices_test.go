@@ -4,7 +4,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/shardfeed/shardfeed/internal/storage/format/formattest"
+	"github.com/shardfeed/shardfeed/internal/storagetest/formattest"
 )
 
 // priceColumnWarnings reads a CSV file whose "price" column contains values, and returns the resulting warnings.

@@ -4,7 +4,7 @@ import (
 	"testing"
 
 	"github.com/shardfeed/shardfeed/internal/storage/format/csv"
-	"github.com/shardfeed/shardfeed/internal/storage/format/formattest"
+	"github.com/shardfeed/shardfeed/internal/storagetest/formattest"
 )
 
 func TestCSVConformance(t *testing.T) {

@@ -4,8 +4,8 @@ import (
 	"testing"
 
 	"github.com/shardfeed/shardfeed/internal/storage/format/folder"
-	"github.com/shardfeed/shardfeed/internal/storage/format/formattest"
-	"github.com/shardfeed/shardfeed/internal/storage/format/internal/parttest"
+	"github.com/shardfeed/shardfeed/internal/storagetest/formattest"
+	"github.com/shardfeed/shardfeed/internal/storagetest/parttest"
 )
 
 func TestFolderConformance(t *testing.T) {

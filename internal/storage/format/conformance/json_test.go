@@ -3,8 +3,8 @@ package conformance_test
 import (
 	"testing"
 
-	"github.com/shardfeed/shardfeed/internal/storage/format/formattest"
 	"github.com/shardfeed/shardfeed/internal/storage/format/json"
+	"github.com/shardfeed/shardfeed/internal/storagetest/formattest"
 )
 
 func TestJSONConformance(t *testing.T) {

@@ -4,9 +4,9 @@ import (
 	"compress/gzip"
 	"testing"
 
-	"github.com/shardfeed/shardfeed/internal/storage/format/formattest"
-	"github.com/shardfeed/shardfeed/internal/storage/format/internal/parttest"
 	"github.com/shardfeed/shardfeed/internal/storage/format/text"
+	"github.com/shardfeed/shardfeed/internal/storagetest/formattest"
+	"github.com/shardfeed/shardfeed/internal/storagetest/parttest"
 )
 
 var lineEndingsCase = formattest.Case{Files: []string{"a.txt", "one\r\ntwo\rthree\n"}, Want: "text=one|two|three"}

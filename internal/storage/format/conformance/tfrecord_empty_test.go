@@ -9,7 +9,7 @@ import (
 
 	"github.com/shardfeed/shardfeed/internal/storage"
 	"github.com/shardfeed/shardfeed/internal/storage/format"
-	"github.com/shardfeed/shardfeed/internal/storage/format/internal/parttest"
+	"github.com/shardfeed/shardfeed/internal/storagetest/parttest"
 )
 
 // A feature is read as images only if the dataset has at least one image in it, in any file.

@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/shardfeed/shardfeed/internal/storage/format/formattest"
+	"github.com/shardfeed/shardfeed/internal/storagetest/formattest"
 )
 
 func TestLargeTFRecordReportsSizeLimit(t *testing.T) {

@@ -5,8 +5,8 @@ import (
 	"testing"
 
 	"github.com/shardfeed/shardfeed/internal/storage"
-	"github.com/shardfeed/shardfeed/internal/storage/format/internal/parttest"
-	"github.com/shardfeed/shardfeed/internal/storage/scan/streamtest"
+	"github.com/shardfeed/shardfeed/internal/storagetest/parttest"
+	"github.com/shardfeed/shardfeed/internal/storagetest/streamtest"
 )
 
 // TestTFRecordStreamWithChangingFeatures streams two files, the first of which has only the text feature "x". The

@@ -10,9 +10,9 @@ import (
 	"testing"
 
 	"github.com/shardfeed/shardfeed/internal/storage/format"
-	"github.com/shardfeed/shardfeed/internal/storage/format/formattest"
-	"github.com/shardfeed/shardfeed/internal/storage/format/internal/parttest"
 	"github.com/shardfeed/shardfeed/internal/storage/format/tfrecord"
+	"github.com/shardfeed/shardfeed/internal/storagetest/formattest"
+	"github.com/shardfeed/shardfeed/internal/storagetest/parttest"
 )
 
 func TestTFRecordConformance(t *testing.T) {

@@ -9,8 +9,8 @@ import (
 	"testing"
 
 	"github.com/shardfeed/shardfeed/internal/storage/format"
-	"github.com/shardfeed/shardfeed/internal/storage/format/internal/parttest"
 	"github.com/shardfeed/shardfeed/internal/storage/source"
+	"github.com/shardfeed/shardfeed/internal/storagetest/parttest"
 	_ "github.com/shardfeed/shardfeed/internal/testsupport/testenv"
 )
 

@@ -4,7 +4,7 @@ import (
 	"bytes"
 	"slices"
 
-	"github.com/shardfeed/shardfeed/internal/storage/csvscan"
+	"github.com/shardfeed/shardfeed/internal/storage/format/csvscan"
 	"github.com/shardfeed/shardfeed/internal/storage/format/text"
 )
 

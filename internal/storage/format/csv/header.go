@@ -12,7 +12,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/shardfeed/shardfeed/internal/base/lazy"
-	"github.com/shardfeed/shardfeed/internal/storage/colnames"
+	"github.com/shardfeed/shardfeed/internal/storage/columns/colnames"
 	"github.com/shardfeed/shardfeed/internal/storage/format"
 	"github.com/shardfeed/shardfeed/internal/storage/format/text"
 )

@@ -12,7 +12,7 @@ import (
 
 	"github.com/shardfeed/shardfeed/internal/files/slashpath"
 	"github.com/shardfeed/shardfeed/internal/storage/format"
-	"github.com/shardfeed/shardfeed/internal/storage/format/internal/parttest"
+	"github.com/shardfeed/shardfeed/internal/storagetest/parttest"
 	"github.com/shardfeed/shardfeed/internal/testsupport/long"
 )
 

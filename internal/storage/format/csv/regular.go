@@ -5,7 +5,7 @@ import (
 	"strings"
 	"unicode/utf8"
 
-	"github.com/shardfeed/shardfeed/internal/storage/csvscan"
+	"github.com/shardfeed/shardfeed/internal/storage/format/csvscan"
 	"github.com/shardfeed/shardfeed/internal/storage/format/text"
 )
 

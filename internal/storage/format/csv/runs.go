@@ -7,7 +7,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/shardfeed/shardfeed/batch"
-	"github.com/shardfeed/shardfeed/internal/storage/csvscan"
+	"github.com/shardfeed/shardfeed/internal/storage/format/csvscan"
 	"github.com/shardfeed/shardfeed/internal/storage/format/text"
 )
 

@@ -10,7 +10,7 @@ import (
 	"slices"
 	"sync/atomic"
 
-	"github.com/shardfeed/shardfeed/internal/storage/csvscan"
+	"github.com/shardfeed/shardfeed/internal/storage/format/csvscan"
 	"github.com/shardfeed/shardfeed/internal/storage/format/text"
 )
 

@@ -10,9 +10,9 @@ import (
 	"strings"
 
 	"github.com/shardfeed/shardfeed/batch"
-	"github.com/shardfeed/shardfeed/internal/storage/csvscan"
 	"github.com/shardfeed/shardfeed/internal/storage/format"
-	"github.com/shardfeed/shardfeed/internal/storage/ipcfile"
+	"github.com/shardfeed/shardfeed/internal/storage/format/csvscan"
+	"github.com/shardfeed/shardfeed/internal/storage/format/ipcfile"
 )
 
 // fieldType is the type of the values in a column.

@@ -14,8 +14,8 @@ import (
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/storage/format"
-	"github.com/shardfeed/shardfeed/internal/storage/format/internal/parttest"
 	"github.com/shardfeed/shardfeed/internal/storage/source"
+	"github.com/shardfeed/shardfeed/internal/storagetest/parttest"
 )
 
 // csvCases lists CSV inputs and reader settings, each with the expected columns and a substring of the expected

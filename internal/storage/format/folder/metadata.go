@@ -14,9 +14,9 @@ import (
 	"github.com/shardfeed/shardfeed/internal/base/parallel"
 	"github.com/shardfeed/shardfeed/internal/storage/format"
 	"github.com/shardfeed/shardfeed/internal/storage/format/csv"
+	"github.com/shardfeed/shardfeed/internal/storage/format/ipcfile"
 	"github.com/shardfeed/shardfeed/internal/storage/format/json"
 	"github.com/shardfeed/shardfeed/internal/storage/format/parquet"
-	"github.com/shardfeed/shardfeed/internal/storage/ipcfile"
 	"github.com/shardfeed/shardfeed/internal/storage/source"
 )
 

@@ -7,8 +7,8 @@ import (
 	"testing"
 
 	"github.com/shardfeed/shardfeed/internal/storage/format"
-	"github.com/shardfeed/shardfeed/internal/storage/format/internal/parttest"
 	"github.com/shardfeed/shardfeed/internal/storage/source"
+	"github.com/shardfeed/shardfeed/internal/storagetest/parttest"
 )
 
 // FuzzJSONPlan checks that, once NewPlan has inferred a schema for a JSON file in any layout, the file can be decoded

@@ -6,7 +6,7 @@ import (
 	"fmt"
 
 	"github.com/shardfeed/shardfeed/internal/encoding/stabletext"
-	"github.com/shardfeed/shardfeed/internal/storage/ipcfile"
+	"github.com/shardfeed/shardfeed/internal/storage/format/ipcfile"
 )
 
 // strayDetector detects a few stray strings in an otherwise numeric column. They deserve a warning, because they

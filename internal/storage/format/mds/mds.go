@@ -7,8 +7,8 @@ import (
 	"slices"
 
 	"github.com/shardfeed/shardfeed/internal/storage/format"
+	"github.com/shardfeed/shardfeed/internal/storage/format/ipcfile"
 	"github.com/shardfeed/shardfeed/internal/storage/format/json"
-	"github.com/shardfeed/shardfeed/internal/storage/ipcfile"
 	"github.com/shardfeed/shardfeed/internal/storage/source"
 )
 

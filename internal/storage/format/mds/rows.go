@@ -15,8 +15,8 @@ import (
 	"io"
 
 	"github.com/shardfeed/shardfeed/internal/storage/format"
+	"github.com/shardfeed/shardfeed/internal/storage/format/ipcfile"
 	"github.com/shardfeed/shardfeed/internal/storage/format/json"
-	"github.com/shardfeed/shardfeed/internal/storage/ipcfile"
 )
 
 // hashes lists the checksum algorithms that are verified for shards. Other algorithms in index.json are ignored.

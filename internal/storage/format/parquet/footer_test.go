@@ -10,7 +10,7 @@ import (
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/storage/format"
-	"github.com/shardfeed/shardfeed/internal/storage/format/internal/parttest"
+	"github.com/shardfeed/shardfeed/internal/storagetest/parttest"
 )
 
 // liveHeap returns the bytes that are reachable in the heap.

@@ -12,7 +12,7 @@ import (
 	"github.com/parquet-go/parquet-go/encoding/thrift"
 	pq "github.com/parquet-go/parquet-go/format"
 
-	"github.com/shardfeed/shardfeed/internal/storage/format/internal/parttest"
+	"github.com/shardfeed/shardfeed/internal/storagetest/parttest"
 )
 
 // TestMalformedLevels checks that a Parquet page is rejected if its run-length encoded repetition and definition

@@ -14,7 +14,7 @@ import (
 	"github.com/shardfeed/shardfeed/internal/platform/cores"
 	"github.com/shardfeed/shardfeed/internal/storage/format"
 	arrowfile "github.com/shardfeed/shardfeed/internal/storage/format/arrow"
-	"github.com/shardfeed/shardfeed/internal/storage/ipcfile"
+	"github.com/shardfeed/shardfeed/internal/storage/format/ipcfile"
 	"github.com/shardfeed/shardfeed/internal/storage/source"
 )
 

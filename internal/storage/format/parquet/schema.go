@@ -11,7 +11,7 @@ import (
 	"github.com/parquet-go/parquet-go"
 	pq "github.com/parquet-go/parquet-go/format"
 
-	"github.com/shardfeed/shardfeed/internal/storage/ipcfile"
+	"github.com/shardfeed/shardfeed/internal/storage/format/ipcfile"
 )
 
 // node is a field in the schema of a Parquet file. Its values are converted to an Arrow array.

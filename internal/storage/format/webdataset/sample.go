@@ -15,8 +15,8 @@ import (
 	"github.com/shardfeed/shardfeed/internal/base/lazy"
 	"github.com/shardfeed/shardfeed/internal/storage/format"
 	"github.com/shardfeed/shardfeed/internal/storage/format/array"
+	"github.com/shardfeed/shardfeed/internal/storage/format/ipcfile"
 	"github.com/shardfeed/shardfeed/internal/storage/format/json"
-	"github.com/shardfeed/shardfeed/internal/storage/ipcfile"
 )
 
 // sampleBuilder builds one row from the files of a WebDataset sample.

@@ -5,8 +5,8 @@ import (
 
 	"github.com/shardfeed/shardfeed/internal/storage/format"
 	"github.com/shardfeed/shardfeed/internal/storage/format/all"
-	"github.com/shardfeed/shardfeed/internal/storage/format/formattest"
 	"github.com/shardfeed/shardfeed/internal/storage/format/internal/toy"
+	"github.com/shardfeed/shardfeed/internal/storagetest/formattest"
 	_ "github.com/shardfeed/shardfeed/internal/testsupport/testenv"
 )
 

@@ -9,10 +9,10 @@ import (
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/storage"
 	"github.com/shardfeed/shardfeed/internal/storage/format"
-	"github.com/shardfeed/shardfeed/internal/storage/format/formattest"
-	"github.com/shardfeed/shardfeed/internal/storage/format/internal/parttest"
 	"github.com/shardfeed/shardfeed/internal/storage/format/internal/toy"
 	"github.com/shardfeed/shardfeed/internal/storage/source"
+	"github.com/shardfeed/shardfeed/internal/storagetest/formattest"
+	"github.com/shardfeed/shardfeed/internal/storagetest/parttest"
 )
 
 // openWithModifiedParts returns a Format.Open function that opens each file with the toy format, and applies change
