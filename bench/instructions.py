@@ -1,10 +1,10 @@
 """Count the arm64 instructions a pixel of the image kernels, with NEON and without it.
 
-    python3 bench/instructions.py ./shards/images ./shards/images/internal/pixels
+    python3 bench/instructions.py ./internal/images ./internal/images/pixels
 
 It needs go and qemu-aarch64, and runs each package's BenchmarkKernel once. qemu logs the instructions
 of a block when it translates it, and the block's address each time that it runs it. The count covers
-shards/images and the packages below it, memmove and memclr, while the benchmark's timer runs.
+internal/images and the packages below it, memmove and memclr, while the benchmark's timer runs.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from collections.abc import Iterable
 PIXELS = 224 * 32  # pixels processed by each case of BenchmarkKernel
 START = "testing.(*B).loopSlowPath"  # called by b.Loop before the first iteration
 STOP = "testing.(*B).StopTimer"
-COUNTED = re.compile(r"shards/images(?!.*harshPixels)|runtime\.memmove|runtime\.memclrNoHeap")
+COUNTED = re.compile(r"internal/images(?!.*harshPixels)|runtime\.memmove|runtime\.memclrNoHeap")
 OVERHEAD = 100  # The timer stops twice per case, with fewer than this many instructions between the two stops.
 
 

@@ -25,7 +25,7 @@ func ExampleImages_augment() {
 	if err != nil {
 		log.Fatal(err)
 	}
-	file, err := os.ReadFile("../shards/images/testdata/good/rgb8.png")
+	file, err := os.ReadFile("../internal/images/testdata/good/rgb8.png")
 	if err != nil {
 		log.Fatal(err)
 	}

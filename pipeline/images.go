@@ -62,5 +62,6 @@ type Images struct {
 // Decoder returns the decoder that a pipeline with this seed uses for the columns that have no options
 // of their own. Only a program that decodes the files itself needs it.
 func (im Images) Decoder(seed uint64) (images.Decoder, error) {
-	return mirror.To[engine.Images](im).Decoder(seed)
+	d, err := mirror.To[engine.Images](im).Decoder(seed)
+	return images.Decoder(d), err
 }

@@ -16,7 +16,7 @@ import (
 const accuracyCheck = ` | awk '{ print } /^test accuracy/ { accuracy = $3 + 0 } END { if (accuracy < 98) { print "want 98 % or more"; exit 1 } }'`
 
 // usesLibraries matches the packages that load an optional native library, or whose results depend heavily on one.
-var usesLibraries = regexp.MustCompile(`^\./(shards/images(/augment)?|internal/engine/imaging|trainer/nn(/.*)?|cmd/shardfeed/internal/(doctor|probe))$`)
+var usesLibraries = regexp.MustCompile(`^\./(shards/images(/augment)?|internal/images|internal/engine/imaging|trainer/nn(/.*)?|cmd/shardfeed/internal/(doctor|probe))$`)
 
 // testREADME queues steps that run the README's commands in a new user's environment, with temporary files on disk.
 // The tests also get the variables of a job that a launcher has started. The train command would obey those.

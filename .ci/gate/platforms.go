@@ -19,17 +19,17 @@ func (p *plan) testPortable() {
 func (p *plan) vetDarwin() {
 	p.addAfterBuild(step{
 		name:    "darwin-vet",
-		command: "GOOS=darwin GOARCH=arm64 CGO_ENABLED=0 go vet ./cmd/shardfeed/... ./shards/images/...",
+		command: "GOOS=darwin GOARCH=arm64 CGO_ENABLED=0 go vet ./cmd/shardfeed/... ./internal/images/... ./shards/images/...",
 		inputs:  isBuildInput,
 	}.nightlyOnly())
 }
 
 const (
 	// arm64KernelPackages lists the image packages with arm64 assembly, which can only be tested in the emulator.
-	arm64KernelPackages = "./shards/images/internal/..."
+	arm64KernelPackages = "./internal/images/fastpng ./internal/images/neon ./internal/images/operations ./internal/images/pixels"
 	// arm64NightlyPackages lists the packages that call the arm64 assembly, or that use floating-point arithmetic to
 	// compute sampling orders.
-	arm64NightlyPackages = "./shards/images ./shards/images/augment ./sampler ./batch ./internal/torchrand/..."
+	arm64NightlyPackages = "./internal/images ./shards/images ./shards/images/augment ./sampler ./batch ./internal/torchrand/..."
 )
 
 // testArm64 queues steps that check for fused floating-point operations in arm64 builds, and run the short tests
@@ -43,7 +43,7 @@ func (p *plan) testArm64() {
 	}
 	command := p.isolationPrefix() + "env GOARCH=arm64 CGO_ENABLED=0 QEMU_LD_PREFIX=" + libraries + " go test -vet=off -short -exec qemu-aarch64 "
 	p.addAfterBuild(uncachedGoTest("arm64", command+arm64KernelPackages, goInputs(arm64KernelPackages)))
-	p.addAfterBuild(uncachedGoTest("arm64-resizing", command+"-run Kernel ./shards/images", goInputs("./shards/images")))
+	p.addAfterBuild(uncachedGoTest("arm64-resizing", command+"-run Kernel ./internal/images", goInputs("./internal/images")))
 	p.addAfterBuild(uncachedGoTest("arm64-gemm", command+"-run Kernel ./trainer/nn/internal/gemm", goInputs("./trainer/nn/internal/gemm")))
 	p.addAfterBuild(uncachedGoTest("arm64-winograd", command+"./trainer/nn/internal/winograd", goInputs("./trainer/nn/internal/winograd")))
 	p.addAfterBuild(uncachedGoTest("arm64-optimizers", command+"./trainer/optim", goInputs("./trainer/optim")))

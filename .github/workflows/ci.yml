@@ -63,7 +63,7 @@ jobs:
         run: brew install jpeg-turbo libdeflate webp
       - if: runner.os == 'Linux'
         run: sudo apt-get update && sudo apt-get install -y libturbojpeg libdeflate0 libwebp7
-      - run: go test -short ./sampler ./batch ./loader ./pipeline ./internal/engine ./shards/images/... ./cmd/shardfeed/internal/feed/...
+      - run: go test -short ./sampler ./batch ./loader ./pipeline ./internal/engine ./internal/images/... ./shards/images/... ./cmd/shardfeed/internal/feed/...
       - run: pip install -c python/tests/requirements.txt ./python cloudpickle pillow pyarrow pytest pytest-timeout safetensors torch torchvision
       # This job omits datasets, JAX and the storage emulators. With CI set, their tests would fail instead of skipping.
       - run: env -u CI python -m pytest -q test_loader.py package/test_portable.py loader/test_{dataset,samplers}.py stream/test_stream.py images/test_native_differential.py compat deferred/test_differential.py

@@ -8,7 +8,7 @@ import (
 	"image"
 
 	"github.com/shardfeed/shardfeed/batch"
-	"github.com/shardfeed/shardfeed/internal/deferred"
+	"github.com/shardfeed/shardfeed/internal/images/deferred"
 )
 
 // A Replayer runs Pillow operations that the Python package has recorded. See "Deferred images" in

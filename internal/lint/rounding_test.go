@@ -36,16 +36,16 @@ var mayFuse = allowlist{
 	"loader:Add":                                        "it computes statistics",
 	"internal/engine/stream:hasMuchLowerExactYield":     "it only decides about a warning",
 	"internal/engine/stream:hasMuchLowerEstimatedYield": "it only decides about a warning",
-	"shards/images:hamming":                             "setExact reports a weight that depends on the last bits",
-	"shards/images:lanczos":                             "as hamming",
-	"shards/images:sinc":                                "as hamming",
-	"shards/images/internal/pixels:mulAdd32":            "it follows Pillow",
+	"internal/images:hamming":                           "setExact reports a weight that depends on the last bits",
+	"internal/images:lanczos":                           "as hamming",
+	"internal/images:sinc":                              "as hamming",
+	"internal/images/pixels:mulAdd32":                   "it follows Pillow",
 }
 
 var mayUseInexactMath = allowlist{
 	"internal/torchrand/normal:fillSmall": "the values are rounded to float32",
-	"shards/images:RandomWithin":          "the sizes are rounded to whole pixels",
-	"shards/images:hamming":               "setExact reports a weight that depends on the last bits",
+	"internal/images:RandomWithin":        "the sizes are rounded to whole pixels",
+	"internal/images:hamming":             "setExact reports a weight that depends on the last bits",
 	"shards/images/augment:sampleBoxSize": "it has a doubt if a box depends on the last bit",
 	"shards/images/augment:ratioBounds":   "as sampleBoxSize",
 }

@@ -1,17 +1,18 @@
 package images
 
 import (
-	"cmp"
-	"image"
-	"math"
 	"math/rand/v2"
+
+	"github.com/shardfeed/shardfeed/internal/images"
 )
 
-// Crop selects the region of an image that a [Decoder] resizes to the output size.
+// Crop selects the region of an image that a [Decoder] resizes to the output size. It is a
+//
+//	func(epoch, sample int, from, to image.Point) image.Rectangle
 //
 // The argument from is the size of the source image, and to is the output size, both in
 // pixels. A Crop must be safe for concurrent use.
-type Crop func(epoch, sample int, from, to image.Point) image.Rectangle
+type Crop = images.Crop
 
 // Center returns a Crop that selects the center of an image. The region matches torchvision's
 // Resize(shorter) followed by CenterCrop, to the nearest pixel. For 224×224 output, shorter is
@@ -20,55 +21,17 @@ type Crop func(epoch, sample int, from, to image.Point) image.Rectangle
 //
 // [Decoder.Resize] matches torchvision more closely, although a few values may still differ by 1.
 // For an exact match, use [Recipe].
-func Center(shorter int) Crop {
-	return func(_, _ int, from, to image.Point) image.Rectangle {
-		x, y := float64(from.X)/float64(to.X), float64(from.Y)/float64(to.Y)
-		scale := min(x, y)
-		if shorter > 0 {
-			scale = min(scale, float64(min(from.X, from.Y))/float64(shorter))
-		}
-		return centeredRect(from, scale*float64(to.X), scale*float64(to.Y))
-	}
-}
+func Center(shorter int) Crop { return images.Center(shorter) }
 
 // Random returns a Crop that selects a random region for training, like torchvision's
 // RandomResizedCrop. The region covers 8% to 100% of the image, and has an aspect ratio between
 // 3:4 and 4:3. Pass sampler.Rand as the source to make the crops deterministic, regardless of
 // the number of ranks and workers.
-func Random(source func(epoch, sample int) *rand.Rand) Crop {
-	return RandomWithin(source, [2]float64{}, [2]float64{})
-}
+func Random(source func(epoch, sample int) *rand.Rand) Crop { return images.Random(source) }
 
 // RandomWithin is like [Random], but with custom ranges. scale is the minimum and maximum fraction of
 // the image area, and ratio is the minimum and maximum aspect ratio (width/height). A zero array
 // selects the range that Random uses.
 func RandomWithin(source func(epoch, sample int) *rand.Rand, scale, ratio [2]float64) Crop {
-	scale, ratio = cmp.Or(scale, [2]float64{0.08, 1}), cmp.Or(ratio, [2]float64{3. / 4, 4. / 3})
-	center := math.Sqrt(ratio[0] * ratio[1])
-	spread := math.Log(ratio[1] / center)
-	return func(epoch, sample int, from, _ image.Point) image.Rectangle {
-		r := source(epoch, sample)
-		for range 10 {
-			// The conversions prevent fused multiply-adds on arm64, which would round differently.
-			area := float64(from.X*from.Y) * (scale[0] + float64((scale[1]-scale[0])*r.Float64()))
-			shape := center * math.Exp((2*float64(r.Float64())-1)*spread)
-			width, height := int(math.Round(math.Sqrt(area*shape))), int(math.Round(math.Sqrt(area/shape)))
-			widthFits := 0 < width && width <= from.X
-			heightFits := 0 < height && height <= from.Y
-			if widthFits && heightFits {
-				at := image.Pt(r.IntN(from.X-width+1), r.IntN(from.Y-height+1))
-				return image.Rectangle{at, at.Add(image.Pt(width, height))}
-			}
-		}
-		// No attempt fit, so fall back to the largest centered region with an allowed aspect ratio.
-		return centeredRect(from, min(float64(from.X), float64(from.Y)*ratio[1]), min(float64(from.Y), float64(from.X)/ratio[0]))
-	}
-}
-
-// centeredRect returns a width×height rectangle at the center of an image. The dimensions are rounded to whole
-// pixels, and clamped between 1 and imageSize.
-func centeredRect(imageSize image.Point, width, height float64) image.Rectangle {
-	size := image.Pt(min(max(int(math.Round(width)), 1), imageSize.X), min(max(int(math.Round(height)), 1), imageSize.Y))
-	at := imageSize.Sub(size).Div(2)
-	return image.Rectangle{at, at.Add(size)}
+	return images.RandomWithin(source, scale, ratio)
 }

@@ -57,7 +57,7 @@ func Example() {
 func writePhotos(dir string) error {
 	var files [][]byte
 	for _, name := range []string{"q50.420", "gray"} {
-		file, err := os.ReadFile("testdata/good/" + name + ".jpeg")
+		file, err := os.ReadFile("../../internal/images/testdata/good/" + name + ".jpeg")
 		if err != nil {
 			return err
 		}

@@ -13,10 +13,10 @@ import (
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/base/fault"
 	"github.com/shardfeed/shardfeed/internal/base/lazy"
-	"github.com/shardfeed/shardfeed/internal/rows/imagekind"
+	"github.com/shardfeed/shardfeed/internal/images"
+	"github.com/shardfeed/shardfeed/internal/images/imagekind"
 	"github.com/shardfeed/shardfeed/internal/storage"
 	"github.com/shardfeed/shardfeed/internal/value"
-	"github.com/shardfeed/shardfeed/shards/images"
 )
 
 // This file stops a run that would move an image's pixels away from its bounding boxes or keypoints. They cannot be

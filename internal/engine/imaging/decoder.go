@@ -11,8 +11,8 @@ import (
 	"strings"
 
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/images"
 	"github.com/shardfeed/shardfeed/sampler"
-	"github.com/shardfeed/shardfeed/shards/images"
 )
 
 // This file turns the options of one column into an images.Decoder, and classifies what a decoder does.

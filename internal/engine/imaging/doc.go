@@ -1,6 +1,6 @@
 // Package imaging decodes the image columns of a batch.
 //
-// Package shards/images decodes one column. This package decides which columns get a decoder, and
+// Package internal/images decodes one column. This package decides which columns get a decoder, and
 // keeps the images and masks of a row aligned. It knows nothing of plans, tables or file names: it
 // gets a batch of image files, and returns a batch of pixels.
 //

@@ -5,7 +5,7 @@ import (
 	"image"
 	"slices"
 
-	"github.com/shardfeed/shardfeed/shards/images"
+	"github.com/shardfeed/shardfeed/internal/images"
 )
 
 // Frames describes how the images of one row share a random crop. The crop is chosen for the largest image, and then

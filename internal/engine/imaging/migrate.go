@@ -1,8 +1,8 @@
 package imaging
 
 import (
+	"github.com/shardfeed/shardfeed/internal/images"
 	"github.com/shardfeed/shardfeed/internal/storage"
-	"github.com/shardfeed/shardfeed/shards/images"
 )
 
 // This file recognizes images that v0.12.0 decoded to other values, so that a run does not resume on them silently.

@@ -9,8 +9,8 @@ import (
 	"strings"
 
 	"github.com/shardfeed/shardfeed/internal/base/fault"
+	"github.com/shardfeed/shardfeed/internal/images"
 	"github.com/shardfeed/shardfeed/internal/storage"
-	"github.com/shardfeed/shardfeed/shards/images"
 )
 
 // This file rejects image options that are invalid, or that do not match the columns. A column in mode "labels" is

@@ -5,8 +5,8 @@ import (
 	"slices"
 
 	"github.com/shardfeed/shardfeed/internal/base/once"
+	"github.com/shardfeed/shardfeed/internal/images"
 	"github.com/shardfeed/shardfeed/internal/storage"
-	"github.com/shardfeed/shardfeed/shards/images"
 )
 
 // labelsAdvice is the advice that ends a warning about a column of segmentation masks.

@@ -50,7 +50,7 @@ class SourceImage:
 class ImageOperation(NamedTuple):
     """One recorded image operation, such as a crop or a resize.
 
-    The Go package internal/deferred defines the values of op, except for "rgb" (grayscale to RGB), which is not
+    The Go package internal/images/deferred defines the values of op, except for "rgb" (grayscale to RGB), which is not
     sent to Go.
     """
 

@@ -18,7 +18,7 @@ parquet = pytest.importorskip("pyarrow.parquet")
 Image = pytest.importorskip("PIL.Image")
 ImageOps = pytest.importorskip("PIL.ImageOps")
 
-GOOD = Path(__file__).parents[3] / "shards/images/testdata/good"
+GOOD = Path(__file__).parents[3] / "internal/images/testdata/good"
 NORM = dict(mean=(0.485, 0.456, 0.406), std=(0.229, 0.224, 0.225))
 LABELS = Images(mode="labels")
 

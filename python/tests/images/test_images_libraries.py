@@ -12,7 +12,7 @@ import pytest
 from shardfeed import Dataset, Loader, Stream, _command, write
 
 Image = pytest.importorskip("PIL.Image")
-RARE = Path(__file__).parents[3] / "shards/images/testdata/rare"
+RARE = Path(__file__).parents[3] / "internal/images/testdata/rare"
 NOISE = np.random.default_rng(0).integers(0, 256, (37, 53, 4), "uint8")
 
 

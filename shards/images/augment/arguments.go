@@ -4,8 +4,8 @@ import (
 	"fmt"
 	"math"
 
-	"github.com/shardfeed/shardfeed/shards/images/internal/canvas"
-	"github.com/shardfeed/shardfeed/shards/images/internal/pixels"
+	"github.com/shardfeed/shardfeed/internal/images/canvas"
+	"github.com/shardfeed/shardfeed/internal/images/pixels"
 )
 
 // valueOr returns *field, or fallback if field is nil.

@@ -5,9 +5,9 @@ import (
 	"image"
 	"math"
 
+	"github.com/shardfeed/shardfeed/internal/images/canvas"
+	"github.com/shardfeed/shardfeed/internal/images/pixels"
 	"github.com/shardfeed/shardfeed/internal/torchrand"
-	"github.com/shardfeed/shardfeed/shards/images/internal/canvas"
-	"github.com/shardfeed/shardfeed/shards/images/internal/pixels"
 )
 
 // RandAugment applies random operations with a fixed magnitude. It chooses among identity, shear and

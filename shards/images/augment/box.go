@@ -4,8 +4,8 @@ import (
 	"image"
 	"math"
 
+	"github.com/shardfeed/shardfeed/internal/images/canvas"
 	"github.com/shardfeed/shardfeed/internal/torchrand"
-	"github.com/shardfeed/shardfeed/shards/images/internal/canvas"
 )
 
 // maxBoxAttempts is the number of random box sizes that RandomResizedCrop and RandomErasing try before giving up.

@@ -4,8 +4,8 @@ import (
 	"cmp"
 	"fmt"
 
-	"github.com/shardfeed/shardfeed/shards/images/internal/canvas"
-	"github.com/shardfeed/shardfeed/shards/images/internal/pixels"
+	"github.com/shardfeed/shardfeed/internal/images/canvas"
+	"github.com/shardfeed/shardfeed/internal/images/pixels"
 )
 
 // ColorJitter changes brightness, contrast, saturation and hue by random amounts, in a random

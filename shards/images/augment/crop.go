@@ -6,8 +6,8 @@ import (
 	"fmt"
 	"image"
 
-	"github.com/shardfeed/shardfeed/shards/images/internal/canvas"
-	"github.com/shardfeed/shardfeed/shards/images/internal/pixels"
+	"github.com/shardfeed/shardfeed/internal/images/canvas"
+	"github.com/shardfeed/shardfeed/internal/images/pixels"
 )
 
 // CenterCrop crops the center of the image. An image smaller than the crop is padded with black.

@@ -10,7 +10,7 @@ import (
 )
 
 func Example() {
-	file, err := os.ReadFile("../testdata/good/rgb8.png")
+	file, err := os.ReadFile("../../../internal/images/testdata/good/rgb8.png")
 	if err != nil {
 		log.Fatal(err)
 	}

@@ -3,8 +3,8 @@ package augment
 import (
 	"cmp"
 
-	"github.com/shardfeed/shardfeed/shards/images/internal/canvas"
-	"github.com/shardfeed/shardfeed/shards/images/internal/pixels"
+	"github.com/shardfeed/shardfeed/internal/images/canvas"
+	"github.com/shardfeed/shardfeed/internal/images/pixels"
 )
 
 // RandomHorizontalFlip flips the image horizontally with probability P.

@@ -25,7 +25,7 @@ import (
 	"iter"
 	"reflect"
 
-	"github.com/shardfeed/shardfeed/shards/images/internal/canvas"
+	"github.com/shardfeed/shardfeed/internal/images/canvas"
 )
 
 // Op is an image operation, such as [RandAugment]. Pass operations as struct values, not as pointers.

@@ -6,8 +6,8 @@ import (
 	"fmt"
 	"image"
 
-	"github.com/shardfeed/shardfeed/shards/images/internal/canvas"
-	"github.com/shardfeed/shardfeed/shards/images/internal/pixels"
+	"github.com/shardfeed/shardfeed/internal/images/canvas"
+	"github.com/shardfeed/shardfeed/internal/images/pixels"
 )
 
 // RandomResizedCrop crops a random box, and resizes it to Height×Width.

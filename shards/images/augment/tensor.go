@@ -7,9 +7,9 @@ import (
 	"image"
 	"slices"
 
+	"github.com/shardfeed/shardfeed/internal/images/canvas"
+	"github.com/shardfeed/shardfeed/internal/images/pixels"
 	"github.com/shardfeed/shardfeed/internal/torchrand/normal"
-	"github.com/shardfeed/shardfeed/shards/images/internal/canvas"
-	"github.com/shardfeed/shardfeed/shards/images/internal/pixels"
 )
 
 // ToBytes converts the image to [Bytes], as PILToTensor and v2.ToImage do.

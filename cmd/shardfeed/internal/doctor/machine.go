@@ -14,8 +14,8 @@ import (
 	"github.com/shardfeed/shardfeed/internal/files/disk"
 	"github.com/shardfeed/shardfeed/internal/files/mmap"
 	"github.com/shardfeed/shardfeed/internal/imagehooks"
+	_ "github.com/shardfeed/shardfeed/internal/images" // sets the variables of imagehooks
 	"github.com/shardfeed/shardfeed/internal/platform/portable"
-	_ "github.com/shardfeed/shardfeed/shards/images" // sets the variables of imagehooks
 	"github.com/shardfeed/shardfeed/trainer/ranks/launch"
 )
 

@@ -12,9 +12,9 @@ import (
 	"strconv"
 	"sync"
 
-	"github.com/shardfeed/shardfeed/internal/encoding/rawimage"
 	"github.com/shardfeed/shardfeed/internal/files/inflight"
 	"github.com/shardfeed/shardfeed/internal/imagehooks"
+	"github.com/shardfeed/shardfeed/internal/images/rawimage"
 	"github.com/shardfeed/shardfeed/internal/platform/cores"
 	"github.com/shardfeed/shardfeed/internal/waiting/pace"
 	"github.com/shardfeed/shardfeed/shards/images/augment"

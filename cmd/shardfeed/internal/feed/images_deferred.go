@@ -6,7 +6,7 @@ import (
 	"os"
 	"slices"
 
-	"github.com/shardfeed/shardfeed/internal/deferred"
+	"github.com/shardfeed/shardfeed/internal/images/deferred"
 )
 
 // DeferredImages is a request to run the image operations that Python has recorded. See package deferred for the

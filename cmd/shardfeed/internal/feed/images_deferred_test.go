@@ -7,7 +7,7 @@ import (
 	"encoding/json"
 	"testing"
 
-	"github.com/shardfeed/shardfeed/internal/deferred"
+	"github.com/shardfeed/shardfeed/internal/images/deferred"
 )
 
 // newTwoPixelRequest writes a 2×1 image to the input buffer, and returns a request for two results: the mirrored

@@ -6,7 +6,7 @@ import (
 	"runtime"
 
 	"github.com/shardfeed/shardfeed/internal/base/parallel"
-	"github.com/shardfeed/shardfeed/internal/encoding/rawimage"
+	"github.com/shardfeed/shardfeed/internal/images/rawimage"
 	"github.com/shardfeed/shardfeed/internal/torchrand"
 )
 

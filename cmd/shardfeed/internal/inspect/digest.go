@@ -12,10 +12,10 @@ import (
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/cli"
 	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/input"
+	"github.com/shardfeed/shardfeed/internal/images"
+	"github.com/shardfeed/shardfeed/internal/images/imagekind"
 	"github.com/shardfeed/shardfeed/internal/platform/memory"
-	"github.com/shardfeed/shardfeed/internal/rows/imagekind"
 	"github.com/shardfeed/shardfeed/internal/storage"
-	"github.com/shardfeed/shardfeed/shards/images"
 )
 
 // computeDigests reads all rows of table and stores each column's SHA-256 digest in columns. path is used in error

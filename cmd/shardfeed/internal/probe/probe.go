@@ -15,8 +15,8 @@ import (
 	"time"
 
 	"github.com/shardfeed/shardfeed/internal/imagehooks"
+	_ "github.com/shardfeed/shardfeed/internal/images" // sets the variables of imagehooks
 	"github.com/shardfeed/shardfeed/internal/platform/nvidia"
-	_ "github.com/shardfeed/shardfeed/shards/images" // sets the variables of imagehooks
 	"github.com/shardfeed/shardfeed/trainer/cuda/nccl"
 	"github.com/shardfeed/shardfeed/trainer/nn"
 )

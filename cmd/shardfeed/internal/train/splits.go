@@ -19,8 +19,8 @@ import (
 	"github.com/shardfeed/shardfeed/internal/engine"
 	"github.com/shardfeed/shardfeed/internal/files/disk"
 	"github.com/shardfeed/shardfeed/internal/files/splitname"
+	files "github.com/shardfeed/shardfeed/internal/images"
 	"github.com/shardfeed/shardfeed/internal/storage"
-	files "github.com/shardfeed/shardfeed/shards/images"
 )
 
 // datasetPair holds the training and test datasets of a run.

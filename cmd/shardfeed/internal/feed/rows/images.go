@@ -11,11 +11,11 @@ import (
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/base/fault"
 	"github.com/shardfeed/shardfeed/internal/imagehooks"
+	"github.com/shardfeed/shardfeed/internal/images"
+	"github.com/shardfeed/shardfeed/internal/images/imagekind"
 	"github.com/shardfeed/shardfeed/internal/platform/memory"
-	"github.com/shardfeed/shardfeed/internal/rows/imagekind"
 	"github.com/shardfeed/shardfeed/internal/storage"
 	"github.com/shardfeed/shardfeed/internal/value"
-	"github.com/shardfeed/shardfeed/shards/images"
 )
 
 // maxPixels is the pixel count above which an image that is not resized is sent to Python undecoded. A batch of large

@@ -9,8 +9,8 @@ import (
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/engine"
 	"github.com/shardfeed/shardfeed/internal/imagehooks"
-	"github.com/shardfeed/shardfeed/internal/rows/imagekind"
-	"github.com/shardfeed/shardfeed/shards/images"
+	"github.com/shardfeed/shardfeed/internal/images"
+	"github.com/shardfeed/shardfeed/internal/images/imagekind"
 )
 
 // A decodeSpec holds the parameters needed to decode a JPEG file later, with the same result as decoding it

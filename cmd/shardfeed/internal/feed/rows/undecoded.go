@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/shardfeed/shardfeed/internal/imagehooks"
-	"github.com/shardfeed/shardfeed/shards/images"
+	"github.com/shardfeed/shardfeed/internal/images"
 )
 
 // writeUndecodedImage encodes an image as a file, which Python later passes to a Go image transform (images.Recipe).

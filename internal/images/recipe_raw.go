@@ -1,0 +1,71 @@
+package images
+
+import (
+	"encoding/binary"
+	"encoding/json"
+	"fmt"
+	"image"
+
+	"github.com/shardfeed/shardfeed/internal/images/pixels"
+	"github.com/shardfeed/shardfeed/internal/images/rawimage"
+	"github.com/shardfeed/shardfeed/internal/torchrand"
+	"github.com/shardfeed/shardfeed/shards/images/augment"
+)
+
+func init() { rawimage.Parse = parseRawRecipe }
+
+func parseRawRecipe(text []byte) (rawimage.Recipe, error) {
+	var ops augment.List
+	if err := json.Unmarshal(text, &ops); err != nil {
+		return nil, err
+	}
+	if n, err := ops.Supported(); err != nil {
+		return nil, fmt.Errorf("images: cannot apply image operation %d in the recipe: %w", n, err)
+	}
+	expected := ops.Shape()
+	return func(dst, src []byte, l rawimage.Layout, rand *torchrand.MT19937) error {
+		w := recipeWorkerPool.Get().(*recipeWorker)
+		defer w.release()
+		c := &w.canvas
+		c.Reset(w, image.Pt(l.Width, l.Height), 0, true)
+		c.Rand = *rand
+		fillFromRaw(c.Blank(), src, l)
+		_, err := w.applyAndStore(ops, func(shape augment.Shape) []byte {
+			if shape != expected {
+				return nil
+			}
+			return dst
+		})
+		*rand = c.Rand
+		return err
+	}, nil
+}
+
+// fillFromRaw copies the uncompressed image src, whose memory layout is l, into m. Both images must have the same
+// dimensions.
+func fillFromRaw(m *pixels.Image, src []byte, l rawimage.Layout) {
+	hasContiguousLines := l.LineStride == l.Width*l.PixelStride
+	isInterleaved := l.PixelStride == l.Channels && (l.Channels == 1 || l.ChannelStride == 1)
+	switch {
+	case hasContiguousLines && isInterleaved && cap(src) > len(src): // expandPixels reads one extra byte
+		expandPixels(m, src[:len(src)+1], l.Channels)
+	case hasContiguousLines:
+		gatherPixels(m.Pix, src, l)
+	default:
+		for y := range l.Height {
+			gatherPixels(m.Line(y), src[y*l.LineStride:], l)
+		}
+	}
+}
+
+// gatherPixels fills dst with 4-byte pixels, reading their channels from src at the pixel and channel strides in l.
+func gatherPixels(dst, src []byte, l rawimage.Layout) {
+	red, green, blue := src, src, src
+	if l.Channels == 3 {
+		green = src[l.ChannelStride:]
+		blue = src[2*l.ChannelStride:]
+	}
+	for at := 0; len(dst) >= 4; at, dst = at+l.PixelStride, dst[4:] {
+		binary.LittleEndian.PutUint32(dst, uint32(red[at])|uint32(green[at])<<8|uint32(blue[at])<<16)
+	}
+}
