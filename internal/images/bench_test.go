@@ -52,7 +52,7 @@ func typicalJPEG(b *testing.B) []byte {
 
 func BenchmarkDecode(b *testing.B) {
 	b.Run("libjpeg-turbo", func(b *testing.B) {
-		if _, err := turboPath(); err != nil {
+		if _, err := JPEGLibrary(); err != nil {
 			b.Skip(err)
 		}
 		benchmarkDecode(b)

@@ -64,7 +64,7 @@ func (c *codec) decodePixels(s source, needed image.Rectangle, downscale int, ne
 	if s.strict && (downscale > 1 || !s.isPillowCompatible()) {
 		return nil, nil, 1, s.wrapStrictError(errIncompatibleFile)
 	}
-	if s.format == jpegFormat && hasFastJPEG() {
+	if s.format == jpegFormat && HasFastJPEG() {
 		buffers, size := s.fastJPEGBytes(needed, downscale)
 		isDecoded := false
 		err := c.withMemory(s, buffers, size, func() { isDecoded = c.decodeFastJPEG(s.file, needed, downscale, s.strict) })
@@ -120,6 +120,6 @@ func (c *codec) readFastJPEGLine(line []byte, x, y int) []byte {
 	return c.jpeg.Line(x, y, len(line)/4)
 }
 
-// hasFastJPEG reports whether the built-in decoder for baseline and progressive JPEG files is available on
+// HasFastJPEG reports whether the built-in decoder for baseline and progressive JPEG files is available on
 // this CPU. The decoder requires x86-64 with AVX2, and does not depend on an external library.
-func hasFastJPEG() bool { return fastjpeg.Available() }
+func HasFastJPEG() bool { return fastjpeg.Available() }

@@ -60,7 +60,7 @@ func runWithAndWithoutLibraries(t *testing.T, test func(*testing.T)) {
 	t.Run("libraries", test)
 	t.Run("standard", func(t *testing.T) {
 		disableLibraries(t)
-		for _, library := range []func() (string, error){turboPath, pngPath, webpPath} {
+		for _, library := range []func() (string, error){JPEGLibrary, PNGLibrary, WebPLibrary} {
 			if name, err := library(); name != "" || err == nil {
 				t.Errorf("found the library %q, %v", name, err)
 			}
@@ -75,7 +75,7 @@ func TestDecodeMatchesPillow(t *testing.T) { runWithAndWithoutLibraries(t, testD
 
 func testDecodeMatchesPillow(t *testing.T) {
 	jpegTolerance := 3 // the standard library rounds luma and chroma differently
-	if _, err := turboPath(); err == nil {
+	if _, err := JPEGLibrary(); err == nil {
 		jpegTolerance = 2
 	}
 	names, err := filepath.Glob("testdata/pillow/*.png")

@@ -4,7 +4,7 @@
 // # How decoding works
 //
 // Decoding is the most expensive step, so each entry point first determines which region of the image
-// it needs. A Decoder gets the region from its Crop. A Recipe and a replayer apply their operations
+// it needs. A Decoder gets the region from its Crop. A Recipe and a Replayer apply their operations
 // to a canvas (package canvas), which only records crops, a resize and a flip until an
 // operation needs pixels. The codec (codec.go) then selects a decoder for the file and requests that
 // region, which the resize reads line by line.
@@ -15,10 +15,10 @@
 //
 // # Deferred images
 //
-// A replayer is Go's side of the Python package's deferred images, which
+// A Replayer is Go's side of the Python package's deferred images, which
 // python/shardfeed/_deferred/__init__.py explains as a whole. Python records the calls that a Dataset
 // makes to Pillow instead of running them. At the end of a batch it sends the files and the recorded
-// operations (package deferred) to the reader process, which calls replayer.Replay
+// operations (package deferred) to the reader process, which calls Replayer.Replay
 // (replay.go).
 //
 // For example, Python has recorded a crop to (100, 50, 400, 350), a resize to 224×224 and a horizontal

@@ -31,17 +31,17 @@ func (d Decoder) Fetch(files func(context.Context, batch.Step) (*batch.Batch, er
 
 // Batches returns a function that decodes a batch into a new one, with at most limit images at a time across all calls.
 func (d Decoder) Batches(limit int) func(context.Context, *batch.Batch) (*batch.Batch, error) {
-	decode := d.framedBatches(limit)
+	decode := d.FramedBatches(limit)
 	return func(ctx context.Context, in *batch.Batch) (*batch.Batch, error) { return decode(ctx, in, nil) }
 }
 
-// framedBatches is like [Decoder.Batches], but the returned function also accepts a separate
+// FramedBatches is like [Decoder.Batches], but the returned function also accepts a separate
 // [Decoder.Frame] for each row. If that slice is nil, d.Frame applies to all rows.
-func (d Decoder) framedBatches(limit int) func(context.Context, *batch.Batch, []image.Point) (*batch.Batch, error) {
+func (d Decoder) FramedBatches(limit int) func(context.Context, *batch.Batch, []image.Point) (*batch.Batch, error) {
 	return decodeBatches(limit, func(*batch.Batch) Decoder { return d })
 }
 
-// decodeBatches implements framedBatches. The returned function calls decoderFor to get the Decoder for each batch.
+// decodeBatches implements FramedBatches. The returned function calls decoderFor to get the Decoder for each batch.
 func decodeBatches(limit int, decoderFor func(*batch.Batch) Decoder) func(context.Context, *batch.Batch, []image.Point) (*batch.Batch, error) {
 	// Only the batch that holds startLock may acquire decoders, so earlier batches finish first.
 	startLock, decoders := make(semaphore, 1), make(semaphore, max(1, limit))

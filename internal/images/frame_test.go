@@ -94,7 +94,7 @@ func TestFramedBatchesRejectsWrongFrameCount(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	_, err = Decoder{Column: "image"}.framedBatches(1)(t.Context(), in, slices.Repeat([]image.Point{{4, 4}}, 2))
+	_, err = Decoder{Column: "image"}.FramedBatches(1)(t.Context(), in, slices.Repeat([]image.Point{{4, 4}}, 2))
 	if err == nil || !strings.Contains(err.Error(), "2 frame sizes for 1 rows") {
 		t.Errorf("got error %v, want one about the number of frame sizes", err)
 	}

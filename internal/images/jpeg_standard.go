@@ -12,9 +12,9 @@ import (
 	"github.com/shardfeed/shardfeed/internal/images/fastjpeg"
 )
 
-// lacksLibrary reports whether file is a JPEG file that the standard library has to decode, because
+// LacksLibrary reports whether file is a JPEG file that the standard library has to decode, because
 // libjpeg-turbo is missing. The pixel values may then differ from Pillow's by up to 3 out of 255.
-func lacksLibrary(file []byte) bool {
+func LacksLibrary(file []byte) bool {
 	if !jpegFormat.matches(file) {
 		return false
 	}

@@ -24,10 +24,10 @@ func testRareJPEGFeaturesRequireLibjpegTurbo(t *testing.T) {
 	for _, name := range []string{"restarts", "arithmetic", "arithmetic.progressive", "subsampling"} {
 		files[name] = readTestdata(t, "rare/"+name+".jpeg")
 	}
-	_, missing := turboPath()
+	_, missing := JPEGLibrary()
 	d := Decoder{Width: 9, Height: 7, Crop: Center(0)}
 	for name, file := range files {
-		isBuiltIn := name == "restarts" && hasFastJPEG()
+		isBuiltIn := name == "restarts" && HasFastJPEG()
 		err := decodeWithGuardBytes(t, d, file)
 		if (missing == nil || isBuiltIn) && err != nil {
 			t.Errorf("%s: %v", name, err)
@@ -43,9 +43,9 @@ func testRareJPEGFeaturesRequireLibjpegTurbo(t *testing.T) {
 
 func TestLacksLibraryDetectsFilesNeedingLibjpegTurbo(t *testing.T) {
 	disableLibjpegTurbo(t)
-	for name, want := range map[string]bool{"q50.420.progressive.jpeg": !hasFastJPEG(), "cmyk.jpeg": true, "q50.420.jpeg": !hasFastJPEG(), "rgb8.png": false} {
-		if got := lacksLibrary(readTestdata(t, "good/"+name)); got != want {
-			t.Errorf("lacksLibrary(%s) = %v, want %v", name, got, want)
+	for name, want := range map[string]bool{"q50.420.progressive.jpeg": !HasFastJPEG(), "cmyk.jpeg": true, "q50.420.jpeg": !HasFastJPEG(), "rgb8.png": false} {
+		if got := LacksLibrary(readTestdata(t, "good/"+name)); got != want {
+			t.Errorf("LacksLibrary(%s) = %v, want %v", name, got, want)
 		}
 	}
 }

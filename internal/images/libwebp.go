@@ -17,9 +17,9 @@ type libwebp struct {
 // findWebP loads libwebp on the first call, and caches the result. Tests override it.
 var findWebP = sync.OnceValues(loadWebP)
 
-// webpPath returns the file name of libwebp, which decodes WebP files. If the library cannot be
+// WebPLibrary returns the file name of libwebp, which decodes WebP files. If the library cannot be
 // loaded, the error says what to install, and decoding falls back to Go code with identical results.
-func webpPath() (string, error) {
+func WebPLibrary() (string, error) {
 	l, err := findWebP()
 	if err != nil {
 		return "", err

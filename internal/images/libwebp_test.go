@@ -10,7 +10,7 @@ import (
 
 // libwebp and the pure Go decoder produce the same pixels for random regions, with and without alpha.
 func TestLibwebpMatchesGoDecoder(t *testing.T) {
-	if _, err := webpPath(); err != nil {
+	if _, err := WebPLibrary(); err != nil {
 		t.Skip(err)
 	}
 	files := map[string][]byte{}

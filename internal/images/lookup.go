@@ -14,9 +14,9 @@ import (
 // This file lets a program convert 8-bit pixels to floats later, for example on a GPU, with the same result as the
 // Decoder. The program looks the values up in a table, because its own arithmetic might round differently.
 
-// lookupTable returns the 256 values of type d.Type that the bytes of the first channel become, followed by those of
+// LookupTable returns the 256 values of type d.Type that the bytes of the first channel become, followed by those of
 // the other channels. It returns nil if d does not produce floats, or if a table cannot reproduce them.
-func (d Decoder) lookupTable() []byte {
+func (d Decoder) LookupTable() []byte {
 	if !value.IsFloat(d.valueType()) || d.Mode == Labels {
 		return nil
 	}
@@ -41,9 +41,9 @@ func (d Decoder) lookupTable() []byte {
 	return table
 }
 
-// byteBatches is like framedBatches, but the returned function decodes to Uint8, for use with d.lookupTable. A batch
+// ByteBatches is like FramedBatches, but the returned function decodes to Uint8, for use with d.LookupTable. A batch
 // that contains a 16-bit image is decoded to d.Type, because floats keep all 16 bits.
-func (d Decoder) byteBatches(limit int) func(context.Context, *batch.Batch, []image.Point) (*batch.Batch, error) {
+func (d Decoder) ByteBatches(limit int) func(context.Context, *batch.Batch, []image.Point) (*batch.Batch, error) {
 	toBytes := d
 	toBytes.Type, toBytes.Mean, toBytes.Std = batch.Uint8, nil, nil
 	return decodeBatches(limit, func(in *batch.Batch) Decoder {

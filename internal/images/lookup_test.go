@@ -8,7 +8,6 @@ import (
 	"testing"
 
 	"github.com/shardfeed/shardfeed/batch"
-	"github.com/shardfeed/shardfeed/internal/imagehooks"
 	"github.com/shardfeed/shardfeed/internal/images"
 	"github.com/shardfeed/shardfeed/shards/images/augment"
 )
@@ -17,7 +16,7 @@ var channelCounts = map[images.Mode]int{images.Gray: 1, images.RGB: 3, images.RG
 
 // lookUp converts the 8-bit pixels of one image with d's lookup table.
 func lookUp(d images.Decoder, pixels []byte) (floats []byte) {
-	table, channels, size := imagehooks.LookupTable(d), channelCounts[d.Mode], d.Type.Size()
+	table, channels, size := d.LookupTable(), channelCounts[d.Mode], d.Type.Size()
 	for i, v := range pixels {
 		channel := i % channels
 		if d.Planar {
@@ -65,7 +64,7 @@ func TestByteBatchesMatchFloats(t *testing.T) {
 			if err != nil {
 				t.Fatalf("%s: %v", name, err)
 			}
-			got, err := imagehooks.ByteBatches(d, 1)(t.Context(), files, nil)
+			got, err := d.ByteBatches(1)(t.Context(), files, nil)
 			if err != nil {
 				t.Fatalf("%s: %v", name, err)
 			}
@@ -92,7 +91,7 @@ func TestNoLookupTable(t *testing.T) {
 		"erasing": {Type: batch.Float32, Augment: augment.List{augment.RandomErasing{}}},
 		"NaN":     {Type: batch.BFloat16, Std: []float64{1e-44}},
 	} {
-		if table := imagehooks.LookupTable(d); table != nil {
+		if table := d.LookupTable(); table != nil {
 			t.Errorf("%s: got a table of %d bytes, want none", name, len(table))
 		}
 	}

@@ -16,9 +16,9 @@ type libdeflate struct {
 // findDeflate loads libdeflate on the first call, and caches the result. Tests override it.
 var findDeflate = sync.OnceValues(loadDeflate)
 
-// pngPath returns the file name of libdeflate, which decompresses PNG files. If the library cannot be
+// PNGLibrary returns the file name of libdeflate, which decompresses PNG files. If the library cannot be
 // loaded, the error says what to install, and decoding falls back to Go code with identical results.
-func pngPath() (string, error) {
+func PNGLibrary() (string, error) {
 	l, err := findDeflate()
 	if err != nil {
 		return "", err

@@ -15,7 +15,7 @@ import (
 )
 
 func requireFastJPEG(t testing.TB) {
-	if !hasFastJPEG() {
+	if !HasFastJPEG() {
 		t.Skip("needs AVX2")
 	}
 }
@@ -82,7 +82,7 @@ func TestProgressiveMatchesLibjpegTurbo(t *testing.T) {
 	}
 }
 
-// The built-in decoder rejects incomplete and unusual progressive files, and lacksLibrary reports them.
+// The built-in decoder rejects incomplete and unusual progressive files, and LacksLibrary reports them.
 func TestUnusualProgressiveFilesNeedLibjpegTurbo(t *testing.T) {
 	requireFastJPEG(t)
 	disableLibjpegTurbo(t)
@@ -97,7 +97,7 @@ func TestUnusualProgressiveFilesNeedLibjpegTurbo(t *testing.T) {
 		return slices.Concat(good[:at], appendSegment(nil, marker, content...), good[at:])
 	}
 	var d fastjpeg.Decoder
-	if lacksLibrary(good) || !d.Decode(good, image.Rect(0, 0, 1, 1), 1) {
+	if LacksLibrary(good) || !d.Decode(good, image.Rect(0, 0, 1, 1), 1) {
 		t.Fatal("the valid file was rejected")
 	}
 	for what, file := range map[string][]byte{
@@ -111,7 +111,7 @@ func TestUnusualProgressiveFilesNeedLibjpegTurbo(t *testing.T) {
 		"late quantization table": insert(lastScan, quantizationTables, make([]byte, 65)),
 		"unknown JFIF version":    insert(2, firstApplication, []byte("JFIF\x00\x03\x00\x00\x00\x01\x00\x01\x00\x00")),
 	} {
-		if !lacksLibrary(file) || d.Decode(file, image.Rect(0, 0, 1, 1), 1) {
+		if !LacksLibrary(file) || d.Decode(file, image.Rect(0, 0, 1, 1), 1) {
 			t.Errorf("a file with %s was accepted", what)
 		}
 	}

@@ -12,9 +12,8 @@ import (
 	"github.com/shardfeed/shardfeed/shards/images/augment"
 )
 
-func init() { rawimage.Parse = parseRawRecipe }
-
-func parseRawRecipe(text []byte) (rawimage.Recipe, error) {
+// ParseRawRecipe builds a recipe for raw pixels from the JSON form of an augment.List with a fixed output shape.
+func ParseRawRecipe(text []byte) (rawimage.Recipe, error) {
 	var ops augment.List
 	if err := json.Unmarshal(text, &ops); err != nil {
 		return nil, err

@@ -35,9 +35,9 @@ import (
 	"github.com/shardfeed/shardfeed/internal/images/pixels"
 )
 
-// replayer runs Pillow operations that the Python package has recorded (see "Deferred images" in
-// doc.go). It is unrelated to resuming a loader. The zero value is ready to use.
-type replayer struct {
+// Replayer runs Pillow operations that the Python package has recorded (see "Deferred images" in
+// doc.go). It is unrelated to resuming a loader. The zero value is ready to use, and is safe for concurrent use.
+type Replayer struct {
 	mu   sync.Mutex
 	idle []*replayWorker // a stack rather than a sync.Pool, so that the worker that cached the last file is reused first
 }
@@ -51,7 +51,7 @@ const (
 
 // Replay computes every result requested in inputs. It either writes the result's output, or records why
 // the result was rejected. widthFirst has the same meaning as [augment.Resize.WidthFirst].
-func (r *replayer) Replay(inputs []deferred.Input, widthFirst bool) {
+func (r *Replayer) Replay(inputs []deferred.Input, widthFirst bool) {
 	replay := func(_ context.Context, i int) error {
 		w := r.acquire()
 		w.widthFirst = widthFirst
@@ -69,7 +69,7 @@ func (r *replayer) Replay(inputs []deferred.Input, widthFirst bool) {
 	}
 }
 
-func (r *replayer) acquire() *replayWorker {
+func (r *Replayer) acquire() *replayWorker {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if len(r.idle) == 0 {
@@ -80,7 +80,7 @@ func (r *replayer) acquire() *replayWorker {
 	return w
 }
 
-func (r *replayer) release(w *replayWorker) {
+func (r *Replayer) release(w *replayWorker) {
 	if max(w.peakPixels, w.canvas.Capacity(), cap(w.codec.scaler.lines)/4) > maxRetainedPixels {
 		*w = replayWorker{}
 		debug.FreeOSMemory() // little else is allocated, so the next garbage collection may be minutes away

@@ -74,10 +74,10 @@ func (c *replayCase) input(t testing.TB) deferred.Input {
 }
 
 func TestReplayMatchesPillow(t *testing.T) {
-	var shared replayer
+	var shared Replayer
 	results, doubts := 0, 0
 	for _, c := range loadReplayCases(t) {
-		if c.File != "" && !hasFastJPEG() {
+		if c.File != "" && !HasFastJPEG() {
 			continue
 		}
 		s := c.input(t)
@@ -106,11 +106,11 @@ func newOp(op string, args ...float64) deferred.Operation {
 	return deferred.Operation{Op: op, Args: args}
 }
 
-// replayPixels applies the operations to m with a new replayer, and returns the result as interleaved RGB.
+// replayPixels applies the operations to m with a new Replayer, and returns the result as interleaved RGB.
 func replayPixels(t *testing.T, m *pixels.Image, size image.Point, operations ...deferred.Operation) []byte {
 	t.Helper()
 	results := []deferred.Result{{Operations: operations, Channels: 3, Form: deferred.Interleaved, Output: make([]byte, 3*size.X*size.Y)}}
-	new(replayer).Replay([]deferred.Input{{Data: m.Pix, Depth: deferred.RGB, Width: m.Width, Height: m.Height, Results: results}}, true)
+	new(Replayer).Replay([]deferred.Input{{Data: m.Pix, Depth: deferred.RGB, Width: m.Width, Height: m.Height, Results: results}}, true)
 	if why := results[0].Refusal; why != nil {
 		t.Fatalf("%v: %v", operations, why)
 	}
@@ -186,10 +186,10 @@ func fileInput(t testing.TB, file []byte, width, height int, operations ...defer
 }
 
 func TestReplayCachesLastDecodedFile(t *testing.T) {
-	if !hasFastJPEG() {
+	if !HasFastJPEG() {
 		t.Skip("the processor has no AVX2")
 	}
-	var shared replayer
+	var shared Replayer
 	for i, c := range []struct {
 		name  string
 		left  float64
@@ -205,7 +205,7 @@ func TestReplayCachesLastDecodedFile(t *testing.T) {
 		file := readTestdata(t, "baseline/"+c.name+".jpeg")
 		got, want := fileInput(t, file, 4, 4, newOp("crop", c.left, 0, c.left+4, 4)), fileInput(t, file, 4, 4, newOp("crop", c.left, 0, c.left+4, 4))
 		shared.Replay([]deferred.Input{got}, false)
-		new(replayer).Replay([]deferred.Input{want}, false)
+		new(Replayer).Replay([]deferred.Input{want}, false)
 		if r := got.Results[0]; r.Refusal != nil || !bytes.Equal(r.Output, want.Results[0].Output) {
 			t.Errorf("call %d has wrong pixels: %v", i, r.Refusal)
 		}
@@ -216,10 +216,10 @@ func TestReplayCachesLastDecodedFile(t *testing.T) {
 }
 
 func TestReplayCacheDistinguishesEqualLengthFiles(t *testing.T) {
-	if !hasFastJPEG() {
+	if !HasFastJPEG() {
 		t.Skip("the processor has no AVX2")
 	}
-	pixelsOf := func(r *replayer, file []byte) []byte {
+	pixelsOf := func(r *Replayer, file []byte) []byte {
 		s := fileInput(t, file, 4, 4, newOp("resize", 4, 4, 2))
 		r.Replay([]deferred.Input{s}, false)
 		if why := s.Results[0].Refusal; why != nil {
@@ -230,9 +230,9 @@ func TestReplayCacheDistinguishesEqualLengthFiles(t *testing.T) {
 	file := readTestdata(t, "baseline/420.q90.jpeg")
 	other := bytes.Clone(file)
 	other[bytes.Index(other, []byte("\xff\xdb"))+5]-- // the first value of a quantization table
-	var shared replayer
+	var shared Replayer
 	first := pixelsOf(&shared, file)
-	want := pixelsOf(new(replayer), other)
+	want := pixelsOf(new(Replayer), other)
 	if bytes.Equal(first, want) {
 		t.Fatal("the files have the same pixels")
 	}
@@ -257,7 +257,7 @@ func TestReplayRejectsInvalidInput(t *testing.T) {
 		sources = append(sources, fileInput(t, file, 4, 4, s, small))
 	}
 	sources = append(sources, fileInput(t, file, 4, 5, small))
-	new(replayer).Replay(sources, false)
+	new(Replayer).Replay(sources, false)
 	for i, s := range sources {
 		if why := s.Results[0].Refusal; why == nil || strings.Contains(why.Error(), "panic") {
 			t.Errorf("source %d with %v has the refusal %v", i, s.Results[0].Operations, why)
@@ -266,7 +266,7 @@ func TestReplayRejectsInvalidInput(t *testing.T) {
 }
 
 func TestReplayReleasesLargeBuffers(t *testing.T) {
-	var shared replayer
+	var shared Replayer
 	result := deferred.Result{Operations: []deferred.Operation{newOp("pad", 0, 0, 4100, 4100, 0, 0, 0), newOp("crop", 0, 0, 1, 1)}, Channels: 1, Form: deferred.Image, Output: []byte{0}}
 	shared.Replay([]deferred.Input{{Data: []byte{7}, Depth: deferred.Gray, Width: 1, Height: 1, Results: []deferred.Result{result}}}, false)
 	if kept := shared.idle[0].canvas.Capacity(); result.Output[0] != 7 || kept > 0 {
@@ -281,7 +281,7 @@ func FuzzReplay(f *testing.F) {
 		f.Add(text, uint8(c.Size[0]), uint8(c.Size[1]))
 	}
 	f.Add([]byte(`[{"Op": "tensor_resize", "Args": [7, 30, 3]}, {"Op": "resize", "Args": [9, 2, 2]}]`), uint8(20), uint8(10))
-	var shared replayer
+	var shared Replayer
 	f.Fuzz(func(t *testing.T, text []byte, width, height uint8) {
 		r := deferred.Result{Channels: 3, Form: deferred.Image}
 		if json.Unmarshal(text, &r.Operations) != nil {
@@ -304,7 +304,7 @@ func FuzzReplayStrided(f *testing.F) {
 	f.Add(1, 2, 0, 5, 5, 1<<62, 1, uint8(10))       // the source stride overflows
 	f.Add(136, 2, -28, 1, 3, 1, -1<<63, uint8(200)) // the target stride overflows
 	m := noiseImage(7, 5)
-	var shared replayer
+	var shared Replayer
 	f.Fuzz(func(t *testing.T, origin, outerLength, outerSource, outerTarget, length, source, target int, size uint8) {
 		axes := []deferred.Axis{{Length: outerLength, Source: outerSource, Target: outerTarget}, {Length: length, Source: source, Target: target}}
 		memory := make([]byte, 512)
@@ -339,7 +339,7 @@ func BenchmarkReplay(b *testing.B) {
 	}
 	run := func(name string, results ...deferred.Result) {
 		b.Run(name, func(b *testing.B) {
-			var shared replayer
+			var shared Replayer
 			sources := []deferred.Input{whole}
 			sources[0].Results = results
 			for b.Loop() {

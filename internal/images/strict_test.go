@@ -71,8 +71,8 @@ func decodeRegion(c *codec, s source, region image.Rectangle, channels int) ([]b
 func TestStrictModeMatchesPillow(t *testing.T) {
 	cases := loadPillowCases(t)
 	runWithAndWithoutLibraries(t, func(t *testing.T) {
-		_, noTurbo := turboPath()
-		_, noWebP := webpPath()
+		_, noTurbo := JPEGLibrary()
+		_, noWebP := WebPLibrary()
 		c, accepted := new(codec), 0
 		for _, want := range cases {
 			s, err := Decoder{MaxPixels: 1 << 19}.open(want.File)

@@ -19,10 +19,10 @@ type turbo struct {
 // findTurbo loads libjpeg-turbo on the first call, and caches the result. Tests override it.
 var findTurbo = sync.OnceValues(loadTurbo)
 
-// turboPath returns the file name of libjpeg-turbo, which decodes the JPEG files that the built-in decoder
-// does not handle (see hasFastJPEG). If the library cannot be loaded, the error says what to
+// JPEGLibrary returns the file name of libjpeg-turbo, which decodes the JPEG files that the built-in decoder
+// does not handle (see HasFastJPEG). If the library cannot be loaded, the error says what to
 // install, and decoding falls back to Go's standard library.
-func turboPath() (string, error) {
+func JPEGLibrary() (string, error) {
 	t, err := findTurbo()
 	if err != nil {
 		return "", err

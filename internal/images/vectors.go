@@ -6,9 +6,9 @@ import (
 	"golang.org/x/sys/cpu"
 )
 
-// instructionSet returns the instruction set that is used to resize, transform and store images on this CPU:
+// InstructionSet returns the instruction set that is used to resize, transform and store images on this CPU:
 // "AVX2", "NEON", or "scalar" for portable Go.
-func instructionSet() string {
+func InstructionSet() string {
 	switch {
 	case runtime.GOARCH == "amd64" && cpu.X86.HasAVX2:
 		return "AVX2"

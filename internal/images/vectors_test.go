@@ -16,12 +16,12 @@ func TestKernelsReportsInstructionSet(t *testing.T) {
 	} else if runtime.GOARCH == "amd64" && cpu.X86.HasAVX2 {
 		want = "AVX2"
 	}
-	if got := instructionSet(); got != want {
-		t.Errorf("instructionSet() = %q, want %q", got, want)
+	if got := InstructionSet(); got != want {
+		t.Errorf("InstructionSet() = %q, want %q", got, want)
 	}
 	kerneltest.WithoutSIMD(func() {
-		if got := instructionSet(); got != "scalar" {
-			t.Errorf("instructionSet() = %q without vector instructions", got)
+		if got := InstructionSet(); got != "scalar" {
+			t.Errorf("InstructionSet() = %q without vector instructions", got)
 		}
 	})
 }

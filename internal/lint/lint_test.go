@@ -36,7 +36,6 @@ const module = "github.com/shardfeed/shardfeed/"
 const policy = `
 internal < github.com/ebitengine/purego
 internal/platform/inventory < github.com/NVIDIA/go-nvml
-internal/imagehooks < batch internal/images/deferred
 internal/value < batch github.com/apache/arrow/go/v15
 internal/handle < loader sampler
 batch    <

@@ -7,7 +7,6 @@ import (
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/base/fault"
-	"github.com/shardfeed/shardfeed/internal/imagehooks"
 	"github.com/shardfeed/shardfeed/internal/images"
 	"github.com/shardfeed/shardfeed/internal/storage"
 )
@@ -150,7 +149,7 @@ func chainDecoders(cfg Config, decoders []images.Decoder) (all []columnDecoder) 
 		if i == len(decoders)-1 {
 			d.Alloc = cfg.Alloc
 		}
-		all = append(all, columnDecoder{d.Column, imagehooks.FramedBatches(d, cfg.Workers)})
+		all = append(all, columnDecoder{d.Column, d.FramedBatches(cfg.Workers)})
 	}
 	return all
 }

@@ -3,7 +3,7 @@ package imaging
 import (
 	"strings"
 
-	"github.com/shardfeed/shardfeed/internal/imagehooks"
+	"github.com/shardfeed/shardfeed/internal/images"
 )
 
 // An imageLibrary is an optional native library that speeds up decoding for some image formats.
@@ -13,9 +13,9 @@ type imageLibrary struct {
 }
 
 var imageLibraries = []imageLibrary{
-	{"libjpeg-turbo", libjpegTurboFormats(imagehooks.HasFastJPEG()), imagehooks.JPEGLibrary},
-	{"libdeflate", "PNG", imagehooks.PNGLibrary},
-	{"libwebp", "WebP", imagehooks.WebPLibrary},
+	{"libjpeg-turbo", libjpegTurboFormats(images.HasFastJPEG()), images.JPEGLibrary},
+	{"libdeflate", "PNG", images.PNGLibrary},
+	{"libwebp", "WebP", images.WebPLibrary},
 }
 
 // libjpegTurboFormats describes the JPEG variants that libjpeg-turbo decodes faster than the built-in decoders.

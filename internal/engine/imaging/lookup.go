@@ -2,7 +2,6 @@ package imaging
 
 import (
 	"github.com/shardfeed/shardfeed/batch"
-	"github.com/shardfeed/shardfeed/internal/imagehooks"
 	"github.com/shardfeed/shardfeed/internal/storage"
 )
 
@@ -32,7 +31,7 @@ func (b *BatchDecoder) PreferBytes(cfg Config, columns []storage.Column) (map[st
 		if !ok {
 			continue
 		}
-		table := imagehooks.LookupTable(d)
+		table := d.LookupTable()
 		if table == nil {
 			continue
 		}
@@ -40,7 +39,7 @@ func (b *BatchDecoder) PreferBytes(cfg Config, columns []storage.Column) (map[st
 		if i == len(b.decoders)-1 {
 			d.Alloc = cfg.Alloc
 		}
-		b.decoders[i].decode = imagehooks.ByteBatches(d, cfg.Workers)
+		b.decoders[i].decode = d.ByteBatches(cfg.Workers)
 		lookups[d.Column] = &Lookup{Table: table, Planar: d.Planar}
 	}
 	return lookups, nil

@@ -25,7 +25,7 @@
 // so Python computes those 256 values, and sends them as the table.
 //
 // The command receives these descriptions in JSON, with ranges of shared memory in place of the byte
-// slices: see DeferredImages in cmd/shardfeed/internal/feed. imagehooks.Replayer computes them. For each
+// slices: see DeferredImages in cmd/shardfeed/internal/feed. images.Replayer computes them. For each
 // Result, it either writes exactly the pixels that Pillow would, or sets [Result.Refusal]. A refusal
 // only costs time, because Python then runs the recorded calls in Pillow.
 package deferred

@@ -1,5 +1,5 @@
-// Package rawimage lets the shardfeed command apply a recipe (a list of image operations) to raw pixels in memory.
-// Package images implements this, but keeps it out of its public API.
+// Package rawimage describes raw pixels in memory, and the recipes (lists of image operations) that
+// images.ParseRawRecipe builds for them.
 package rawimage
 
 import "github.com/shardfeed/shardfeed/internal/torchrand"
@@ -34,6 +34,3 @@ func (l Layout) IsValid() bool {
 // supplies the random numbers. It returns an error if the result might differ from Python's. It is safe for
 // concurrent use.
 type Recipe func(dst, src []byte, l Layout, rand *torchrand.MT19937) error
-
-// Parse builds a Recipe from the JSON form of an augment.List with a fixed output shape. It is set by package images.
-var Parse func(ops []byte) (Recipe, error)

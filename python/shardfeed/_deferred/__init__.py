@@ -47,7 +47,7 @@ for a 640×480 JPEG file, and that a batch has 32 samples.
     stacked tensor is, so the intermediate images are never computed. Shared memory is allocated for its
     32×3×224×224 floats. One Request (request.py) sends the 32 files, their operations and the table through
     NativeRunner.compute to the reader's Go process.
- 7. There, imagehooks.Replayer decodes each file, crops and resizes it with Pillow's rounding, looks up the floats,
+ 7. There, images.Replayer decodes each file, crops and resizes it with Pillow's rounding, looks up the floats,
     and writes them to the sample's row of the stacked tensor. The Go package internal/images/deferred describes the
     request.
  8. The stacked tensor is converted to an ordinary tensor in place. In a worker, it uses the shared memory

@@ -13,8 +13,7 @@ import (
 	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/probe"
 	"github.com/shardfeed/shardfeed/internal/files/disk"
 	"github.com/shardfeed/shardfeed/internal/files/mmap"
-	"github.com/shardfeed/shardfeed/internal/imagehooks"
-	_ "github.com/shardfeed/shardfeed/internal/images" // sets the variables of imagehooks
+	"github.com/shardfeed/shardfeed/internal/images"
 	"github.com/shardfeed/shardfeed/internal/platform/portable"
 	"github.com/shardfeed/shardfeed/trainer/ranks/launch"
 )
@@ -46,8 +45,8 @@ func detectMachine(version string) machine {
 		memoryBytes: mmap.Memory(),
 		build:       buildInfo(version),
 		cpus:        launch.CPUs(),
-		hasFastJPEG: imagehooks.HasFastJPEG(),
-		kernels:     imagehooks.InstructionSet(),
+		hasFastJPEG: images.HasFastJPEG(),
+		kernels:     images.InstructionSet(),
 		system:      runtime.GOOS,
 		isPortable:  portable.Enabled(),
 		probe:       probe.Library,

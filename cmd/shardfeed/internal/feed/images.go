@@ -13,7 +13,7 @@ import (
 	"sync"
 
 	"github.com/shardfeed/shardfeed/internal/files/inflight"
-	"github.com/shardfeed/shardfeed/internal/imagehooks"
+	"github.com/shardfeed/shardfeed/internal/images"
 	"github.com/shardfeed/shardfeed/internal/images/rawimage"
 	"github.com/shardfeed/shardfeed/internal/platform/cores"
 	"github.com/shardfeed/shardfeed/internal/waiting/pace"
@@ -63,7 +63,7 @@ type imageServer struct {
 	regions     map[int][]byte             // mapped shared memory regions, keyed by the ID that Python assigned
 	fileBuffers sync.Pool                  // *bytes.Buffer values for reading image files
 	parsedOps   map[string]rawimage.Recipe // cached results of parseTransform
-	replayer    imagehooks.Replayer
+	replayer    *images.Replayer
 	ioLimiter   *inflight.Limiter
 }
 
@@ -91,7 +91,7 @@ func ServeImages(socket, parent int) error {
 	s := &imageServer{
 		socket:    messages,
 		regions:   map[int][]byte{},
-		replayer:  imagehooks.NewReplayer(),
+		replayer:  new(images.Replayer),
 		ioLimiter: inflight.FromContext(context.Background()),
 	}
 	s.fileBuffers.New = func() any { return new(bytes.Buffer) }

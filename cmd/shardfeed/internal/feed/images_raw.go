@@ -6,6 +6,7 @@ import (
 	"runtime"
 
 	"github.com/shardfeed/shardfeed/internal/base/parallel"
+	"github.com/shardfeed/shardfeed/internal/images"
 	"github.com/shardfeed/shardfeed/internal/images/rawimage"
 	"github.com/shardfeed/shardfeed/internal/torchrand"
 )
@@ -146,7 +147,7 @@ func (s *imageServer) parseTransform(ops string) (rawimage.Recipe, error) {
 	if transform, ok := s.parsedOps[ops]; ok {
 		return transform, nil
 	}
-	transform, err := rawimage.Parse([]byte(ops))
+	transform, err := images.ParseRawRecipe([]byte(ops))
 	if err != nil {
 		return nil, err
 	}

@@ -14,8 +14,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/shardfeed/shardfeed/internal/imagehooks"
-	_ "github.com/shardfeed/shardfeed/internal/images" // sets the variables of imagehooks
+	"github.com/shardfeed/shardfeed/internal/images"
 	"github.com/shardfeed/shardfeed/internal/platform/nvidia"
 	"github.com/shardfeed/shardfeed/trainer/cuda/nccl"
 	"github.com/shardfeed/shardfeed/trainer/nn"
@@ -90,11 +89,11 @@ func Respond(w io.Writer, name string) error {
 		err = nn.SetBLAS("openblas", 1)
 		a.Version = nn.BLAS()
 	case "turbojpeg":
-		a.Version, err = imagehooks.JPEGLibrary()
+		a.Version, err = images.JPEGLibrary()
 	case "deflate":
-		a.Version, err = imagehooks.PNGLibrary()
+		a.Version, err = images.PNGLibrary()
 	case "webp":
-		a.Version, err = imagehooks.WebPLibrary()
+		a.Version, err = images.WebPLibrary()
 	case "cuda":
 		a.Result, err = inspectDriver()
 	case "kernel":

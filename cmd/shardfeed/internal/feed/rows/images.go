@@ -10,7 +10,6 @@ import (
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/base/fault"
-	"github.com/shardfeed/shardfeed/internal/imagehooks"
 	"github.com/shardfeed/shardfeed/internal/images"
 	"github.com/shardfeed/shardfeed/internal/images/imagekind"
 	"github.com/shardfeed/shardfeed/internal/platform/memory"
@@ -158,7 +157,7 @@ func (e *encoder) writeImage(file []byte, column string, rgb bool) error {
 		}
 		d.Width, d.Height = size.X, size.Y
 	}
-	if isUnchanged && imagehooks.LacksLibrary(file) { // use Pillow, as transforms in shardfeed.write do
+	if isUnchanged && images.LacksLibrary(file) { // use Pillow, as transforms in shardfeed.write do
 		copy(e.beginAttachment("jpeg", len(file)), file)
 		e.writeString(e.describeLocation(column))
 		e.endObject()

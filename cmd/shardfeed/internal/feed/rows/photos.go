@@ -8,7 +8,6 @@ import (
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/engine"
-	"github.com/shardfeed/shardfeed/internal/imagehooks"
 	"github.com/shardfeed/shardfeed/internal/images"
 	"github.com/shardfeed/shardfeed/internal/images/imagekind"
 )
@@ -53,7 +52,7 @@ func (e *encoder) canDefer(d images.Decoder, file []byte, mode string) bool {
 		return len(mode)*d.Width*d.Height >= minDeferredBytes
 	}
 	const progressive = "\xff\xc2" // a progressive JPEG takes as long to validate as to decode
-	if e.deferMode == deferNone || !imagehooks.HasFastJPEG() || bytes.Contains(file, []byte(progressive)) {
+	if e.deferMode == deferNone || !images.HasFastJPEG() || bytes.Contains(file, []byte(progressive)) {
 		return false
 	}
 	size, err := d.Size(file)

@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/shardfeed/shardfeed/internal/imagehooks"
 	"github.com/shardfeed/shardfeed/internal/images"
 )
 
@@ -58,7 +57,7 @@ func (e *encoder) writeUndecodedImage(file []byte, column string, rgb bool) erro
 func isSupportedByRecipe(file []byte, rgb bool) bool {
 	const colorType, trueColor = 25, 2
 	if !isPNG(file) {
-		return !imagehooks.LacksLibrary(file)
+		return !images.LacksLibrary(file)
 	}
 	return has8Bits(file) && (rgb || len(file) > colorType && file[colorType] == trueColor)
 }
