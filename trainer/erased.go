@@ -36,8 +36,8 @@ func (d *DDP[B]) recordInitialWeights(previous weights, wereKept bool) error {
 		if !wasUntrained && !slices.Equal(old, values) {
 			d.erased = previous
 		}
-		if p.state.Uint8 != modelstate.Undecided {
-			d.erasedInputs[p], p.state.Uint8 = p.state.Uint8, modelstate.Undecided
+		if state := modelstate.Of(p); state.Uint8 != modelstate.Undecided {
+			d.erasedInputs[p], state.Uint8 = state.Uint8, modelstate.Undecided
 		}
 		p.initialChecksum = checksumValues(values)
 	}
@@ -66,7 +66,7 @@ func (d *DDP[B]) checkNoWeightsErased() error {
 		if isInitial && !d.hasLoadedWeights() {
 			d.erasedErr = errors.Join(errWeightsErased, d.erased.write())
 			for p, input := range d.erasedInputs {
-				p.state.Uint8 = input
+				modelstate.Of(p).Uint8 = input
 			}
 		}
 		d.erased = nil

@@ -11,7 +11,7 @@ import (
 // Marker tensors record facts about a checkpoint. Each is saved only if it applies. Their names have the prefix of the
 // optimizer's state, so that programs which want only the weights ignore them.
 const (
-	markerPrefix = optimizerPrefix + "shardfeed."
+	markerPrefix = modelstate.OptimizerPrefix + "shardfeed."
 	// pendingMarker holds the number of accumulated steps whose gradients the checkpoint lacks.
 	pendingMarker = markerPrefix + "pending_steps"
 	// dropoutMarker holds the two halves of modelstate.Masks.Previous.
@@ -22,26 +22,13 @@ const (
 
 const halfHashBits = modelstate.HashBits / 2
 
-func init() {
-	modelstate.Of = func(param any) *modelstate.Param { return &param.(*Param).state }
-	modelstate.MarkImported = func(tensors any) {
-		all := tensors.([]Tensor)
-		if slices.ContainsFunc(all, func(t Tensor) bool { return strings.HasPrefix(t.Name, optimizerPrefix) }) {
-			return // only DDP.Save writes these
-		}
-		for i := range all {
-			all[i].isImported = true
-		}
-	}
-}
-
 // markerTensors returns the markers for a checkpoint of d's current state.
 func (d *DDP[B]) markerTensors() (markers []Tensor) {
 	add := func(name string, values ...float32) {
 		markers = append(markers, Tensor{Name: name, Shape: []int{len(values)}, Data: values})
 	}
 	for _, p := range d.params {
-		if p.state.Uint8 == modelstate.Booleans {
+		if modelstate.Of(p).Uint8 == modelstate.Booleans {
 			add(booleansMarker+p.Name, 1)
 		}
 	}
@@ -93,9 +80,9 @@ func (m markers) uint8Input(p *Param) modelstate.Uint8Input {
 // v0.13.0, and keeps that release's behavior. The exception is an untrained model, which has no markers yet.
 func (d *DDP[B]) restoreMarkers(m markers, updates int, isUntrained bool) {
 	for _, p := range d.params {
-		isStillImported := updates == 0 && p.state.Uint8 == modelstate.Imported
+		isStillImported := updates == 0 && modelstate.Of(p).Uint8 == modelstate.Imported
 		if input := m.uint8Input(p); input == modelstate.Booleans || !isUntrained && !isStillImported {
-			p.state.Uint8 = input
+			modelstate.Of(p).Uint8 = input
 		}
 	}
 	d.masks = modelstate.Masks{Rank: d.group.Rank(), Repeat: updates > 0}
@@ -108,6 +95,6 @@ func (d *DDP[B]) restoreMarkers(m markers, updates int, isUntrained bool) {
 // shareMasks gives the model's layers access to masks. nil ends that access.
 func (d *DDP[B]) shareMasks(masks *modelstate.Masks) {
 	for _, p := range d.params {
-		p.state.Masks = masks
+		modelstate.Of(p).Masks = masks
 	}
 }

@@ -7,6 +7,8 @@ import (
 	"maps"
 	"slices"
 	"strings"
+
+	"github.com/shardfeed/shardfeed/trainer/internal/modelstate"
 )
 
 // Save returns what a checkpoint needs: the values under the names of their
@@ -38,7 +40,7 @@ func (d *DDP[B]) Save() ([]Tensor, error) {
 				"but the model has %d trainable values",
 				name, n, d.grad.Len())
 		}
-		more, err := d.stateTensors(optimizerPrefix+name+".", state[name])
+		more, err := d.stateTensors(modelstate.OptimizerPrefix+name+".", state[name])
 		if err != nil {
 			return nil, err
 		}
@@ -46,9 +48,6 @@ func (d *DDP[B]) Save() ([]Tensor, error) {
 	}
 	return append(tensors, d.markerTensors()...), nil
 }
-
-// optimizerPrefix is the name prefix of checkpoint tensors that hold optimizer state.
-const optimizerPrefix = "optimizer."
 
 // hasOptimizerState reports whether checkpoints include optimizer state for the parameter at the given index.
 // Parameters that were frozen after New are excluded, so that the next training stage can restore the checkpoint.
@@ -165,7 +164,7 @@ func (d *DDP[B]) flattenTensors(tensors []Tensor) (value []float32, state map[st
 	found := map[string]bool{}
 	for _, t := range tensors {
 		name, dst := t.Name, value
-		rest, isState := strings.CutPrefix(t.Name, optimizerPrefix)
+		rest, isState := strings.CutPrefix(t.Name, modelstate.OptimizerPrefix)
 		if isState {
 			var s string
 			s, name, _ = strings.Cut(rest, ".")
@@ -195,7 +194,7 @@ func (d *DDP[B]) flattenTensors(tensors []Tensor) (value []float32, state map[st
 	}
 	prefixes := []string{""}
 	for _, s := range slices.Sorted(maps.Keys(state)) {
-		prefixes = append(prefixes, optimizerPrefix+s+".")
+		prefixes = append(prefixes, modelstate.OptimizerPrefix+s+".")
 	}
 	for _, prefix := range prefixes {
 		for i, p := range d.params {

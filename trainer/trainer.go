@@ -184,8 +184,14 @@ type Param struct {
 
 	isLoaded        bool   // whether Load has set this parameter's values
 	initialChecksum uint32 // checksum of the values that New has last initialized the parameter with
-	state           modelstate.Param
+	stateSlot       `json:"-"`
 }
+
+// stateSlot and importMark are aliases, so that the fields which embed them are unexported.
+type (
+	stateSlot  = modelstate.Slot
+	importMark = modelstate.ImportMark
+)
 
 // Len returns the number of values: the product of the shape.
 func (p *Param) Len() int {
@@ -261,5 +267,5 @@ type Tensor struct {
 	Shape []int
 	Data  []float32
 
-	isImported bool // whether the tensor is from a file that another program may have written
+	importMark `json:"-"`
 }

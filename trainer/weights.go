@@ -40,9 +40,9 @@ func Load[B any](m Model[B], tensors []Tensor, except ...string) error {
 	}
 	for p := range given {
 		p.isLoaded = true
-		p.state.Uint8 = markers.uint8Input(p)
-		if slices.ContainsFunc(tensors, func(t Tensor) bool { return t.isImported && t.Name == p.Name }) {
-			p.state.Uint8 = modelstate.Imported
+		modelstate.Of(p).Uint8 = markers.uint8Input(p)
+		if slices.ContainsFunc(tensors, func(t Tensor) bool { return bool(t.importMark) && t.Name == p.Name }) {
+			modelstate.Of(p).Uint8 = modelstate.Imported
 		}
 	}
 	for _, p := range unallocated {
@@ -122,7 +122,7 @@ func matchWeights(params []*Param, tensors []Tensor, except []string) (weights, 
 		p := byName[t.Name]
 		switch {
 		case isExcluded(t.Name):
-		case p == nil && strings.HasPrefix(t.Name, optimizerPrefix):
+		case p == nil && strings.HasPrefix(t.Name, modelstate.OptimizerPrefix):
 		case p == nil:
 			unknown = append(unknown, t.Name)
 		case seen[t.Name]:

@@ -120,8 +120,12 @@ func ReadFile(name string) ([]trainer.Tensor, error) {
 	}
 	// A failed Stat is harmless: the tensors then count as imported, which can cause an error but no wrong result.
 	_, err = os.Stat(filepath.Join(filepath.Dir(name), stateFileName))
-	if isCheckpoint := err == nil && filepath.Base(name) == modelFileName; !isCheckpoint {
-		modelstate.MarkImported(tensors)
+	isCheckpoint := err == nil && filepath.Base(name) == modelFileName
+	isOptimizerState := func(t trainer.Tensor) bool { return strings.HasPrefix(t.Name, modelstate.OptimizerPrefix) }
+	if !isCheckpoint && !slices.ContainsFunc(tensors, isOptimizerState) { // only DDP.Save writes optimizer state
+		for i := range tensors {
+			modelstate.MarkImported(&tensors[i])
+		}
 	}
 	return tensors, nil
 }

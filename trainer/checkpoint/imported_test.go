@@ -78,7 +78,9 @@ func TestBooleansRequireWeightsOfKnownOrigin(t *testing.T) {
 // A checkpoint from before the first update contains the imported weights, so it says nothing about their origin.
 func TestImportedWeightsRejectBooleansAfterResumingAtStepZero(t *testing.T) {
 	weights := []trainer.Tensor{{Name: "fc.weight", Shape: []int{1, 1}, Data: []float32{1}}, {Name: "fc.bias", Shape: []int{1}, Data: []float32{0}}}
-	modelstate.MarkImported(weights)
+	for i := range weights {
+		modelstate.MarkImported(&weights[i])
+	}
 	model := &nn.Regressor{Net: []nn.Layer{&nn.Linear{Name: "fc", In: 1, Out: 1}}}
 	if err := trainer.Load(model, weights); err != nil {
 		t.Fatal(err)

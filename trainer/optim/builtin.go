@@ -7,16 +7,20 @@ import (
 	"github.com/shardfeed/shardfeed/trainer/internal/builtin"
 )
 
-func init() {
-	builtin.NewView = func(optimizer any) builtin.Optimizer {
-		switch o := optimizer.(type) {
-		case *SGD:
-			return &ddpHandle{base: &o.optimizerBase, schedule: &o.LR, clip: &o.Clip}
-		case *AdamW:
-			return &ddpHandle{base: &o.optimizerBase, schedule: &o.LR, clip: &o.Clip}
-		}
-		return nil
+// viewerLink is an alias, so that the field which embeds it is unexported.
+type viewerLink = builtin.Link[viewer]
+
+type viewer struct{}
+
+// NewView implements builtin.Viewer.
+func (viewer) NewView(optimizer any) builtin.Optimizer {
+	switch o := optimizer.(type) {
+	case *SGD:
+		return &ddpHandle{base: &o.optimizerBase, schedule: &o.LR, clip: &o.Clip}
+	case *AdamW:
+		return &ddpHandle{base: &o.optimizerBase, schedule: &o.LR, clip: &o.Clip}
 	}
+	return nil
 }
 
 // ddpHandle implements builtin.Optimizer. Each DDP has a separate handle to its SGD or AdamW, which lets the

@@ -64,6 +64,7 @@ type Run struct {
 
 // optimizerBase holds the state that SGD and AdamW keep between updates.
 type optimizerBase struct {
+	viewerLink
 	state map[string]trainer.Floats // state vectors by name, such as "momentum"; nil before the first update
 	norm  float64
 	runs  []Run // ranges with equal weight decay; the slice is reused across updates

@@ -5,6 +5,11 @@
 // its Update method might use a different learning rate.
 package builtin
 
+import (
+	"reflect"
+	"strings"
+)
+
 // Optimizer is one DDP's handle on a built-in SGD or AdamW optimizer. The optimizer's state is owned by the DDP that
 // last called ClaimState. It has no owner if the program has restored the state since then.
 type Optimizer interface {
@@ -21,6 +26,23 @@ type Optimizer interface {
 	QueueNorm(update any) error
 }
 
-// NewView returns a new handle on optimizer, or nil if its concrete type is not *optim.SGD or *optim.AdamW. Package
-// optim sets this variable, which avoids an import cycle with package trainer.
-var NewView = func(optimizer any) Optimizer { return nil }
+// Viewer is the part of package optim that creates handles. Package trainer cannot import optim, which imports it.
+type Viewer interface {
+	NewView(optimizer any) Optimizer
+}
+
+// A Link leads from the optimizer that embeds it to V. Its method is unexported, so it adds nothing to the API.
+type Link[V Viewer] struct{}
+
+func (Link[V]) viewer() Viewer { return *new(V) }
+
+// NewView returns a new handle on optimizer, or nil if its concrete type is not *optim.SGD or *optim.AdamW.
+func NewView(optimizer any) Optimizer {
+	link, ok := optimizer.(interface{ viewer() Viewer })
+	t := reflect.TypeOf(optimizer)
+	// A user's type may inherit the method from an embedded pointer that is still nil.
+	if !ok || t.Kind() != reflect.Pointer || !strings.HasSuffix(t.Elem().PkgPath(), "shardfeed/trainer/optim") {
+		return nil
+	}
+	return link.viewer().NewView(optimizer)
+}

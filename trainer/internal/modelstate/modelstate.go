@@ -24,20 +24,34 @@ type Param struct {
 	BeginStep schedule.Begin
 }
 
-// Of returns the state of a *trainer.Param. Package trainer sets this variable, which avoids an import cycle.
-var Of func(param any) *Param
+// A Slot holds the state of the trainer.Param that embeds it. Its method is unexported, so it adds nothing to the API.
+type Slot struct{ state Param }
 
-// MarkImported records in a []trainer.Tensor that another program may have written it, unless it contains optimizer
-// state. Package trainer sets this variable.
-var MarkImported func(tensors any)
+func (s *Slot) slot() *Slot { return s }
+
+type slotHolder interface{ slot() *Slot }
+
+// Of returns the state of a *trainer.Param.
+func Of(param slotHolder) *Param { return &param.slot().state }
 
 // OfModel returns the state of the first of a model's parameters. A model without parameters keeps no state.
-func OfModel[P any](params []*P) *Param {
+func OfModel[P slotHolder](params []P) *Param {
 	if len(params) == 0 {
 		return new(Param)
 	}
 	return Of(params[0])
 }
+
+// An ImportMark indicates that the trainer.Tensor that embeds it is from a file that another program may have written.
+type ImportMark bool
+
+func (m *ImportMark) mark() { *m = true }
+
+// MarkImported sets the ImportMark of a *trainer.Tensor.
+func MarkImported(tensor interface{ mark() }) { tensor.mark() }
+
+// OptimizerPrefix is the name prefix of checkpoint tensors that hold optimizer state.
+const OptimizerPrefix = "optimizer."
 
 // Uint8Input says which form of a uint8 input column a model's weights were trained on.
 type Uint8Input uint8
