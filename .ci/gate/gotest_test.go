@@ -69,11 +69,11 @@ func TestGoStepInputFiles(t *testing.T) {
 
 func TestQuickModeSelectsAffectedPackages(t *testing.T) {
 	var packages []goPackage
-	for _, name := range []string{"", "/loader", "/internal/storage", "/internal/storage/scan", "/shards/images", "/trainer"} {
+	for _, name := range []string{"", "/loader", "/internal/storage", "/internal/storage/scan", "/internal/storagetest/media", "/shards/images", "/trainer"} {
 		packages = append(packages, goPackage{ImportPath: module + name})
 	}
 	plain, raced := quickPackages(packages, []string{"internal/storage/scan/scan.go", "trainer/testdata/a.json"})
-	if want := []string{"./loader", "./internal/storage", "./internal/storage/scan", "./trainer"}; !slices.Equal(plain, want) {
+	if want := []string{"./loader", "./internal/storage", "./internal/storage/scan", "./internal/storagetest/media", "./trainer"}; !slices.Equal(plain, want) {
 		t.Errorf("plain: %v, want %v", plain, want)
 	}
 	if want := []string{"./internal/storage/scan"}; !slices.Equal(raced, want) {

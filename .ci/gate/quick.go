@@ -3,6 +3,7 @@ package main
 import (
 	"os"
 	"path"
+	"regexp"
 	"slices"
 	"strings"
 )
@@ -42,6 +43,9 @@ var testDirsByPackage = map[string][]string{
 
 // alsoTestedBy maps a Go package to a second package that contains many of its tests.
 var alsoTestedBy = map[string]string{"batch": "./pipeline/internal/structtest", "internal/storage": "./shards", "shards": "./internal/storage"}
+
+// datasetTests matches the packages that test storage on whole datasets, and so cover all of its stages.
+var datasetTests = regexp.MustCompile(`^\./internal/(storage/verify|storagetest/(caching|discovery|indexes|media|tables))$`)
 
 // sourceTreeEnv is a command prefix that makes the Python tests use shardfeed from the source tree, so that it need
 // not be installed.
@@ -105,7 +109,10 @@ func quickPackages(packages []goPackage, changed []string) (plain, withRace []st
 		isPackageSource := func(file string) bool {
 			return path.Ext(file) == ".go" && testGroupDir(path.Dir(file)) == testGroupDir(name)
 		}
-		isTestedHere := func(file string) bool { return isBelow(file) || alsoTestedBy[path.Dir(file)] == name }
+		isTestedHere := func(file string) bool {
+			isStorage := strings.HasPrefix(file, "internal/storage/") || path.Dir(file) == "internal/storagetest"
+			return isBelow(file) || alsoTestedBy[path.Dir(file)] == name || isStorage && datasetTests.MatchString(name)
+		}
 		if slices.Contains(corePackages, name) || slices.ContainsFunc(changed, isTestedHere) {
 			plain = append(plain, name)
 		}

@@ -51,7 +51,7 @@ func (p *plan) testConcurrentPackages() {
 // imports.
 func (p goPackage) isConcurrent() bool {
 	name := packageDir(p.ImportPath)
-	if slices.Contains([]string{"./cmd/shardfeed", "./pipeline", "./shards"}, name) {
+	if slices.Contains([]string{"./cmd/shardfeed", "./pipeline", "./shards"}, name) || datasetTests.MatchString(name) {
 		return true // their tests exercise the goroutines of the packages that they call
 	}
 	if strings.HasPrefix(name, "./internal/storage/source/") {

@@ -49,7 +49,7 @@ internal/storage/discover < go.yaml.in/yaml/v3 github.com/zeebo/xxh3
 internal/storage/format < github.com/apache/arrow/go/v15 github.com/google/flatbuffers github.com/parquet-go github.com/klauspost/compress google.golang.org/protobuf
 internal/storage/columns/hashcode < github.com/zeebo/xxh3
 internal/storage/source < github.com/Azure/azure-sdk-for-go github.com/aws/aws-sdk-go-v2 github.com/aws/smithy-go github.com/minio/crc64nvme golang.org/x/oauth2
-internal/storagetest < internal/storage github.com/apache/arrow/go/v15
+internal/storagetest < internal/storage github.com/apache/arrow/go/v15 github.com/parquet-go github.com/klauspost/compress
 loader   <
 pinned   < gorgonia.org/cu github.com/NVIDIA/go-nvml
 

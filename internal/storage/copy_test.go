@@ -14,44 +14,8 @@ import (
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/storage"
+	"github.com/shardfeed/shardfeed/internal/storagetest"
 )
-
-// copyRowsToShards copies the given rows of a table into new shard files, seven rows per call to Writer.Copy, and
-// returns the output directory.
-func copyRowsToShards(t *testing.T, from *storage.Table, rows []int, perShard int) (dir string) {
-	t.Helper()
-	dir = filepath.Join(t.TempDir(), "copy")
-	w, err := storage.Create(dir, storage.WriterConfig{RowsPerShard: perShard})
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer w.Abort()
-	for i, samples := range slices.Collect(slices.Chunk(rows, 7)) {
-		if err := w.Copy(t.Context(), from, batch.Step{Index: i, Samples: samples}); err != nil {
-			t.Fatal(err)
-		}
-	}
-	if err := w.Close(); err != nil {
-		t.Fatal(err)
-	}
-	return dir
-}
-
-// formatRow returns the value and the null flag of each column in a row, as text for comparisons. Columns listed in
-// filled are reported as non-null, because Options.Fill has replaced their nulls.
-func formatRow(t *testing.T, table *storage.Table, row int, filled map[string]float64) (text string) {
-	t.Helper()
-	b, err := table.Read(t.Context(), batch.Step{Samples: []int{row}})
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer b.Release()
-	for i, f := range table.Fields() {
-		_, fill := filled[f.Name]
-		text += fmt.Sprintln(b.Layout.At(b.Slab, i).Data, !fill && table.Null(i, row))
-	}
-	return text
-}
 
 // Writer.Copy preserves values, nulls, column kinds and class names.
 func TestCopyPreservesRowsAndSchema(t *testing.T) {
@@ -63,12 +27,12 @@ func TestCopyPreservesRowsAndSchema(t *testing.T) {
 		if strings.HasSuffix(path, "nulls") {
 			opts.Fill = map[string]float64{"list": 7, "pair": 7} // these columns have null list elements
 		}
-		from := mustOpen(t, path, opts)
+		from := storagetest.MustOpen(t, path, opts)
 		rows := make([]int, from.Len())
 		for i := range rows {
 			rows[i] = (i*7 + 3) % len(rows) // rows may repeat
 		}
-		to := mustOpen(t, copyRowsToShards(t, from, rows, 5), storage.Options{Nulls: true, Checksums: true})
+		to := storagetest.MustOpen(t, storagetest.CopyRowsToShards(t, from, rows, 5), storage.Options{Nulls: true, Checksums: true})
 		if !reflect.DeepEqual(to.Columns(), from.Columns()) {
 			t.Errorf("%s: the columns are\n%+v, and were\n%+v", path, to.Columns(), from.Columns())
 		}
@@ -76,7 +40,7 @@ func TestCopyPreservesRowsAndSchema(t *testing.T) {
 			t.Errorf("%s: shards of %v rows", path, to.Rows())
 		}
 		for i, row := range rows {
-			if got, want := formatRow(t, to, i, nil), formatRow(t, from, row, opts.Fill); got != want {
+			if got, want := storagetest.FormatRow(t, to, i, nil), storagetest.FormatRow(t, from, row, opts.Fill); got != want {
 				t.Fatalf("%s: row %d is\n%s, want row %d:\n%s", path, i, got, row, want)
 			}
 		}
@@ -87,15 +51,15 @@ func TestCopyPreservesRowsAndSchema(t *testing.T) {
 // original.
 func TestCopyPreservesNullListElements(t *testing.T) {
 	const path = "testdata/huggingface/nulls"
-	from := mustOpen(t, path, storage.Options{Nulls: true})
+	from := storagetest.MustOpen(t, path, storage.Options{Nulls: true})
 	rows := make([]int, 3*from.Len())
 	for i := range rows {
 		rows[i] = i % from.Len()
 	}
 	filled := storage.Options{Nulls: true, Fill: map[string]float64{"list": 77, "pair": 77}}
-	original, copied := mustOpen(t, path, filled), mustOpen(t, copyRowsToShards(t, from, rows, 10), filled)
+	original, copied := storagetest.MustOpen(t, path, filled), storagetest.MustOpen(t, storagetest.CopyRowsToShards(t, from, rows, 10), filled)
 	for i, row := range rows {
-		if got, want := formatRow(t, copied, i, nil), formatRow(t, original, row, nil); got != want {
+		if got, want := storagetest.FormatRow(t, copied, i, nil), storagetest.FormatRow(t, original, row, nil); got != want {
 			t.Fatalf("row %d is\n%s, want\n%s", i, got, want)
 		}
 	}
@@ -104,9 +68,9 @@ func TestCopyPreservesNullListElements(t *testing.T) {
 // If the sampling order has only one epoch, each decoded file is removed from the cache as soon as no remaining step
 // needs it.
 func TestSingleEpochOrderEvictsConsumedData(t *testing.T) {
-	defer storage.SetMaxEagerBytes(0)()
+	defer storagetest.SetMaxEagerBytes(0)()
 	const parts, rows = 12, 100
-	dir, cache := writeIDXFiles(t, slices.Repeat([]int{rows}, parts)...), t.TempDir()
+	dir, cache := storagetest.WriteIDXFiles(t, slices.Repeat([]int{rows}, parts)...), t.TempDir()
 	steps := func(epoch, skip int) iter.Seq[batch.Step] {
 		return func(yield func(batch.Step) bool) {
 			for i := skip; epoch == 0 && i < 2*parts; i++ {
@@ -128,7 +92,7 @@ func TestSingleEpochOrderEvictsConsumedData(t *testing.T) {
 		t.Fatal(err)
 	}
 	for step := range steps(0, 0) {
-		checkIDXRows(t, table, step)
+		storagetest.CheckIDXRows(t, table, step)
 		for part := range parts {
 			names, err := filepath.Glob(filepath.Join(cache, "*", fmt.Sprintf("%05d", part), "shards"))
 			if err != nil || part < (step.Index+1)/2 && len(names) > 0 || part == step.Index/2 && step.Index%2 == 0 && len(names) == 0 {
@@ -144,12 +108,12 @@ func TestSingleEpochOrderEvictsConsumedData(t *testing.T) {
 // Join concatenates the shards of its inputs in order, and can be rerun after a failed or a successful call. It
 // rejects inputs with different schemas.
 func TestJoin(t *testing.T) {
-	from := mustOpen(t, "testdata/huggingface/images", storage.Options{})
+	from := storagetest.MustOpen(t, "testdata/huggingface/images", storage.Options{})
 	rows := make([]int, from.Len())
 	for i := range rows {
 		rows[i] = i
 	}
-	a, b := copyRowsToShards(t, from, rows[:10], 4), copyRowsToShards(t, from, rows[10:], 5)
+	a, b := storagetest.CopyRowsToShards(t, from, rows[:10], 4), storagetest.CopyRowsToShards(t, from, rows[10:], 5)
 	dir := filepath.Join(t.TempDir(), "joined")
 	if err := storage.Join(dir, a, filepath.Join(b, "missing")); !errors.Is(err, fs.ErrNotExist) {
 		t.Fatalf("a table is missing: %v", err)
@@ -158,12 +122,12 @@ func TestJoin(t *testing.T) {
 		if err := storage.Join(dir, a, b); err != nil {
 			t.Fatal(err)
 		}
-		table := mustOpen(t, dir, storage.Options{Checksums: true})
+		table := storagetest.MustOpen(t, dir, storage.Options{Checksums: true})
 		if !slices.Equal(table.Rows(), []int{4, 4, 2, 5, 5, 4}) {
 			t.Fatalf("shard sizes = %v, want [4 4 2 5 5 4]", table.Rows())
 		}
 		for _, row := range rows {
-			if formatRow(t, table, row, nil) != formatRow(t, from, row, nil) {
+			if storagetest.FormatRow(t, table, row, nil) != storagetest.FormatRow(t, from, row, nil) {
 				t.Fatalf("row %d differs", row)
 			}
 		}
@@ -171,7 +135,7 @@ func TestJoin(t *testing.T) {
 	if names, _ := filepath.Glob(filepath.Join(dir, ".*")); len(names) > 0 {
 		t.Errorf("leftover temporary files: %v", names)
 	}
-	other := copyRowsToShards(t, mustOpen(t, "testdata/huggingface/tensors", storage.Options{}), rows[:3], 4)
+	other := storagetest.CopyRowsToShards(t, storagetest.MustOpen(t, "testdata/huggingface/tensors", storage.Options{}), rows[:3], 4)
 	if err := storage.Join(filepath.Join(t.TempDir(), "joined"), other, a); err == nil || !strings.Contains(err.Error(), "schema mismatch") {
 		t.Errorf("tables with different columns: %v", err)
 	}
@@ -182,13 +146,13 @@ func TestJoin(t *testing.T) {
 func TestOpenMultipleShardDirectories(t *testing.T) {
 	dir := t.TempDir()
 	for _, name := range []string{"a1", "a2", "b"} {
-		if err := os.Rename(newImageTable(5).write(t, 3, 0), filepath.Join(dir, name)); err != nil {
+		if err := os.Rename(storagetest.NewImageTable(5).Write(t, 3, 0), filepath.Join(dir, name)); err != nil {
 			t.Fatal(err)
 		}
 	}
 	t.Setenv("SHARDFEED_CACHE", filepath.Join(dir, "b", "part-00000.arrow", "none")) // the shards must be read without a cache
 	for path, rows := range map[string]int{"{a1,b}": 10, "a*": 10, "a?": 10, "*": 15, "{b,b}": 5, "b/*": 5, "b*/part*": 5} {
-		table := mustOpen(t, filepath.Join(dir, path), storage.Options{})
+		table := storagetest.MustOpen(t, filepath.Join(dir, path), storage.Options{})
 		if got := table.Len(); got != rows {
 			t.Errorf("%s: %d rows, want %d", path, got, rows)
 		}
@@ -215,12 +179,12 @@ func TestOpenMultipleShardDirectories(t *testing.T) {
 func TestHivePartitionsAddColumnToArrowFiles(t *testing.T) {
 	dir := t.TempDir()
 	for _, name := range []string{"year=2025", "year=2026"} {
-		if err := os.Rename(newImageTable(5).write(t, 3, 0), filepath.Join(dir, name)); err != nil {
+		if err := os.Rename(storagetest.NewImageTable(5).Write(t, 3, 0), filepath.Join(dir, name)); err != nil {
 			t.Fatal(err)
 		}
 	}
 	for _, path := range []string{"", "year=*", "*/*.arrow", "{year=2025,year=2026}"} {
-		table := mustOpen(t, filepath.Join(dir, path), storage.Options{Cache: t.TempDir()})
+		table := storagetest.MustOpen(t, filepath.Join(dir, path), storage.Options{Cache: t.TempDir()})
 		if c := table.Columns(); table.Len() != 10 || c[len(c)-1].Name != "year" {
 			t.Errorf("%s: got %d rows with columns %v, want 10 rows with year as the last column", path, table.Len(), c)
 		}

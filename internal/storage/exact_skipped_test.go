@@ -8,6 +8,7 @@ import (
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/storage"
+	"github.com/shardfeed/shardfeed/internal/storagetest"
 )
 
 // If SkipBad skips a row only in batches, a copy cannot restore the objects of the other rows.
@@ -23,7 +24,7 @@ func TestCopyRefusesToFlattenObjects(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		err = w.Copy(t.Context(), mustOpen(t, source, opts), batch.Step{Samples: []int{0, 1}})
+		err = w.Copy(t.Context(), storagetest.MustOpen(t, source, opts), batch.Step{Samples: []int{0, 1}})
 		if (err != nil) != isRefused || err != nil && !strings.Contains(err.Error(), `column "m" with its original type`) {
 			t.Errorf("copying %q: got error %v, want one about column m: %v", lines, err, isRefused)
 		}

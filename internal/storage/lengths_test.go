@@ -8,16 +8,17 @@ import (
 	"testing"
 
 	"github.com/shardfeed/shardfeed/internal/storage"
+	"github.com/shardfeed/shardfeed/internal/storagetest"
 	"github.com/shardfeed/shardfeed/internal/testsupport/needs"
 )
 
 func TestLengthsReturnsItemCountPerRow(t *testing.T) {
-	t.Cleanup(storage.SetMaxFiles(20)) // one table may use half of this limit
-	want := newRaggedTable(120)
+	t.Cleanup(storagetest.SetMaxFiles(20)) // one table may use half of this limit
+	want := storagetest.NewRaggedTable(120)
 	for _, rowsPerShard := range []int{0, 2} { // a single shard, then more shards than can be mapped at once
-		dir := want.write(t, rowsPerShard, 1)
-		s := mustOpen(t, dir, storage.Options{})
-		for i, f := range want.fields {
+		dir := want.Write(t, rowsPerShard, 1)
+		s := storagetest.MustOpen(t, dir, storage.Options{})
+		for i, f := range want.Fields {
 			got, err := s.Lengths(f.Name)
 			if !f.Ragged() {
 				if err == nil || !strings.Contains(err.Error(), `variable-length column "id" not found; available columns: [tokens int32[-1] id int64`) {
@@ -26,8 +27,8 @@ func TestLengthsReturnsItemCountPerRow(t *testing.T) {
 				continue
 			}
 			var lengths []int
-			for row := range want.rows {
-				lengths = append(lengths, len(want.valueBytes(i, row))/f.Item().RowBytes())
+			for row := range want.Rows {
+				lengths = append(lengths, len(want.ValueBytes(i, row))/f.Item().RowBytes())
 			}
 			if err != nil || !slices.Equal(got, lengths) {
 				t.Errorf("column %v: %v, %v, want %v", f, got, err, lengths)

@@ -10,13 +10,14 @@ import (
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/storage"
+	"github.com/shardfeed/shardfeed/internal/storagetest"
 )
 
 // Read returns the correct rows when a table has more shards than can be memory-mapped at once.
 func TestReadWithMoreShardsThanMappingLimit(t *testing.T) {
-	t.Cleanup(storage.SetMaxFiles(20)) // one table may use half of this limit
-	want := newRaggedTable(120)
-	dir := want.write(t, 2, 1) // 60 shards
+	t.Cleanup(storagetest.SetMaxFiles(20)) // one table may use half of this limit
+	want := storagetest.NewRaggedTable(120)
+	dir := want.Write(t, 2, 1) // 60 shards
 	s, err := storage.Open(dir, storage.Options{Checksums: true})
 	if err != nil {
 		t.Fatal(err)
@@ -31,7 +32,7 @@ func TestReadWithMoreShardsThanMappingLimit(t *testing.T) {
 		})
 	}
 	readers.Wait()
-	if n := len(openFilesUnder(t, dir)); n > 10 {
+	if n := len(storagetest.OpenFilesUnder(t, dir)); n > 10 {
 		t.Errorf("%d shards are mapped at once", n)
 	}
 
@@ -65,7 +66,7 @@ func TestReadWithMoreShardsThanMappingLimit(t *testing.T) {
 			t.Error(err)
 		}
 	}
-	if got := openFilesUnder(t, dir); len(got) > 0 {
+	if got := storagetest.OpenFilesUnder(t, dir); len(got) > 0 {
 		t.Errorf("after Close: %q", got)
 	}
 }

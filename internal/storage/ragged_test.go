@@ -16,6 +16,7 @@ import (
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/files/slashpath"
 	"github.com/shardfeed/shardfeed/internal/storage"
+	"github.com/shardfeed/shardfeed/internal/storagetest"
 	"github.com/shardfeed/shardfeed/internal/testsupport/needs"
 	"github.com/shardfeed/shardfeed/loader"
 	"github.com/shardfeed/shardfeed/pinned"
@@ -25,7 +26,7 @@ import (
 // Read returns the correct values for the variable-length list, binary and string types that PyArrow writes.
 // testdata/ragged.py generates the file.
 func TestReadRaggedColumnsWrittenByPyArrow(t *testing.T) {
-	s := mustOpen(t, "testdata/ragged.arrow", storage.Options{})
+	s := storagetest.MustOpen(t, "testdata/ragged.arrow", storage.Options{})
 	if got := fmt.Sprint(s.Fields()); got != "[list int32[-1] large_list float64[-1] pairs float32[-1 2] binary uint8[-1] large_binary uint8[-1] utf8 uint8[-1] large_utf8 uint8[-1]]" || s.Len() != 40 {
 		t.Fatalf("got %d rows with fields %s, want the 40 rows and 7 fields of testdata/ragged.py", s.Len(), got)
 	}
@@ -67,10 +68,10 @@ func TestReadRaggedColumnsWrittenByPyArrow(t *testing.T) {
 // Options.MaxLength truncates lists, and Options.Pad pads them to the longest list in the batch. Open rejects invalid
 // uses of either option.
 func TestListPaddingAndTruncation(t *testing.T) {
-	plain := mustOpen(t, "testdata/ragged.arrow", storage.Options{})
+	plain := storagetest.MustOpen(t, "testdata/ragged.arrow", storage.Options{})
 	pad := map[string]float64{"list": -1, "pairs": 0.5}
 	for _, most := range []int{0, 1, 3, 6, 100} {
-		padded := mustOpen(t, "testdata/ragged.arrow", storage.Options{Pad: pad, MaxLength: most})
+		padded := storagetest.MustOpen(t, "testdata/ragged.arrow", storage.Options{Pad: pad, MaxLength: most})
 		for range 20 {
 			step := batch.Step{Samples: rand.Perm(plain.Len())[:rand.IntN(10)]}
 			a, errA := plain.Read(t.Context(), step)
@@ -118,27 +119,27 @@ func TestListPaddingAndTruncation(t *testing.T) {
 
 // Batches with variable-length columns are transferred to a device intact, even though their sizes differ.
 func TestRaggedBatchesAreCopiedToDevice(t *testing.T) {
-	want := newRaggedTable(100)
-	dir := want.write(t, 40, 7)
+	want := storagetest.NewRaggedTable(100)
+	dir := want.Write(t, 40, 7)
 	dev := pinned.NewHost()
 	pool := pinned.NewPool(dev, pinned.PoolConfig{Poison: true})
-	s := mustOpen(t, dir, storage.Options{Alloc: pool})
+	s := storagetest.MustOpen(t, dir, storage.Options{Alloc: pool})
 	order := sampler.Distributed{Order: sampler.Shuffled(s.Len()), Seed: 1, Global: 8}
 	feeder := pinned.NewFeeder(loader.New(order.Batches(), s.Read, loader.Config{}).Epochs, dev, pinned.FeederConfig{})
 	sizes := map[int]bool{}
-	seen := make([]int, want.rows)
+	seen := make([]int, want.Rows)
 	for b, err := range feeder.Epoch(t.Context(), 0, 0) {
 		if err != nil {
 			t.Fatal(err)
 		}
 		sizes[b.Bytes()] = true
 		dev.Queue(func() {
-			for c, f := range want.fields {
+			for c, f := range want.Fields {
 				column := b.Column(f.Name)
 				for k, sample := range b.Samples {
 					seen[sample]++
-					if got := column.Row(k).Data; !bytes.Equal(got, want.valueBytes(c, sample)) {
-						t.Errorf("column %v, sample %d: % x, want % x", f, sample, got, want.valueBytes(c, sample))
+					if got := column.Row(k).Data; !bytes.Equal(got, want.ValueBytes(c, sample)) {
+						t.Errorf("column %v, sample %d: % x, want % x", f, sample, got, want.ValueBytes(c, sample))
 					}
 				}
 				if !f.Ragged() {
@@ -154,23 +155,8 @@ func TestRaggedBatchesAreCopiedToDevice(t *testing.T) {
 	if err := errors.Join(feeder.Close(), pool.Close(), dev.Close()); err != nil {
 		t.Error(err)
 	}
-	if len(sizes) < 5 || slices.Max(seen) != len(want.fields) || slices.Min(seen) != len(want.fields) {
+	if len(sizes) < 5 || slices.Max(seen) != len(want.Fields) || slices.Min(seen) != len(want.Fields) {
 		t.Errorf("batches of %d sizes, samples seen %v times", len(sizes), seen)
-	}
-}
-
-// replaceInFile replaces old with new in the named file. It fails the test unless old occurs exactly once.
-func replaceInFile(t *testing.T, name string, old, new []byte) {
-	t.Helper()
-	content, err := os.ReadFile(name)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if bytes.Count(content, old) != 1 {
-		t.Fatalf("% x is in %s %d times", old, name, bytes.Count(content, old))
-	}
-	if err := os.WriteFile(name, bytes.Replace(content, old, new, 1), 0o666); err != nil {
-		t.Fatal(err)
 	}
 }
 
@@ -204,10 +190,10 @@ func TestInvalidListOffsetsAreDetected(t *testing.T) {
 			t.Fatal(err)
 		}
 		name := slashpath.Join(dir, "part-00000.arrow")
-		replaceInFile(t, name, offsets(0, 3, 5, 9), offsets(0, tt.second, tt.third, 9))
+		storagetest.ReplaceInFile(t, name, offsets(0, 3, 5, 9), offsets(0, tt.second, tt.third, 9))
 		want := fmt.Sprintf(`shards: %s: record batch 0: column "x": malformed %s`, name, tt.want)
 		alloc := &countingAllocator{}
-		s := mustOpen(t, dir, storage.Options{Alloc: alloc})
+		s := storagetest.MustOpen(t, dir, storage.Options{Alloc: alloc})
 		for row := range 3 {
 			b, err := s.Read(t.Context(), batch.Step{Samples: []int{row}})
 			var at *batch.SampleError
@@ -224,7 +210,7 @@ func TestInvalidListOffsetsAreDetected(t *testing.T) {
 			t.Errorf("%d buffers were not released", n)
 		}
 		// The other column is still readable.
-		checkSamples(t, mustOpen(t, dir, storage.Options{Columns: []string{"y"}}), testTable{fields: []batch.Field{y.Field}, rows: 3, columns: [][]byte{y.Data}, ends: make([][]int, 1)}, 0, 1, 2)
+		checkSamples(t, storagetest.MustOpen(t, dir, storage.Options{Columns: []string{"y"}}), storagetest.Table{Fields: []batch.Field{y.Field}, Rows: 3, Columns: [][]byte{y.Data}, Ends: make([][]int, 1)}, 0, 1, 2)
 		// Otherwise Verify would report a checksum mismatch first.
 		if err := os.Remove(filepath.Join(dir, "index.json")); err != nil {
 			t.Fatal(err)
@@ -239,8 +225,8 @@ func TestInvalidListOffsetsAreDetected(t *testing.T) {
 // If a shard with variable-length columns is truncated after Open, Read returns a SampleError and leaks no buffers.
 func TestRaggedShardTruncatedAfterOpenIsDetected(t *testing.T) {
 	needs.ChangingOpenFiles(t)
-	rows := newRaggedTable(3000)
-	dir := rows.write(t, 0, 0)
+	rows := storagetest.NewRaggedTable(3000)
+	dir := rows.Write(t, 0, 0)
 	name := filepath.Join(dir, "part-00000.arrow")
 	info, err := os.Stat(name)
 	if err != nil {
@@ -248,7 +234,7 @@ func TestRaggedShardTruncatedAfterOpenIsDetected(t *testing.T) {
 	}
 	for size := info.Size() - 1; size > 0; size -= 20_011 {
 		alloc := &countingAllocator{}
-		s := mustOpen(t, dir, storage.Options{Alloc: alloc})
+		s := storagetest.MustOpen(t, dir, storage.Options{Alloc: alloc})
 		if err := os.Truncate(name, size); err != nil {
 			t.Fatal(err)
 		}
@@ -259,7 +245,7 @@ func TestRaggedShardTruncatedAfterOpenIsDetected(t *testing.T) {
 		if n := alloc.inUse.Load(); n != 0 {
 			t.Errorf("%d buffers were not released", n)
 		}
-		dir = rows.write(t, 0, 0)
+		dir = rows.Write(t, 0, 0)
 		name = filepath.Join(dir, "part-00000.arrow")
 	}
 }

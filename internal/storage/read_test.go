@@ -21,6 +21,7 @@ import (
 	"github.com/shardfeed/shardfeed/internal/files/mmap"
 	"github.com/shardfeed/shardfeed/internal/files/slashpath"
 	"github.com/shardfeed/shardfeed/internal/storage"
+	"github.com/shardfeed/shardfeed/internal/storagetest"
 	"github.com/shardfeed/shardfeed/internal/testsupport/long"
 	"github.com/shardfeed/shardfeed/internal/testsupport/needs"
 	_ "github.com/shardfeed/shardfeed/internal/testsupport/testenv"
@@ -29,7 +30,7 @@ import (
 // Read returns the same rows and errors when the shards do not fit in memory.
 func TestReadShardsLargerThanMemory(t *testing.T) {
 	long.Test(t)
-	defer storage.SetMemory(0)()
+	defer storagetest.SetMemory(0)()
 	TestRead(t)
 	TestReadErrors(t)
 	TestShardTruncatedAfterOpenIsDetected(t)
@@ -43,15 +44,15 @@ func TestRead(t *testing.T) {
 	for _, tt := range []struct{ rows, perShard, perBatch int }{
 		{1, 0, 0}, {100, 0, 0}, {100, 100, 1}, {100, 1, 1}, {100, 33, 7}, {100, 7, 3}, {99, 50, 50}, {100, 51, 50},
 	} {
-		want := newRandomTable(tt.rows,
+		want := storagetest.NewRandomTable(tt.rows,
 			batch.Field{Name: "a", Type: batch.Float64, Shape: []int{2}},
 			batch.Field{Name: "b", Type: batch.Uint8},
 			batch.Field{Name: "c", Type: batch.Int16, Shape: []int{3, 1, 5}},
 			batch.Field{Name: "d", Type: batch.Uint8, Shape: []int{-1}},
 			batch.Field{Name: "e", Type: batch.Uint16, Shape: []int{-1, 3}})
-		dir := want.write(t, tt.perShard, tt.perBatch)
+		dir := want.Write(t, tt.perShard, tt.perBatch)
 		for _, columns := range [][]string{nil, {}, {"b"}, {"c", "a"}, {"d"}, {"e", "b", "d"}} {
-			s := mustOpen(t, dir, storage.Options{Columns: columns})
+			s := storagetest.MustOpen(t, dir, storage.Options{Columns: columns})
 			if len(columns) > 0 && !slices.EqualFunc(s.Fields(), columns, func(f batch.Field, name string) bool { return f.Name == name }) {
 				t.Errorf("fields = %v, want %q", s.Fields(), columns)
 			}
@@ -75,26 +76,26 @@ func TestRead(t *testing.T) {
 // Read returns the correct rows when shards and record batches vary widely in size, including empty shards.
 func TestReadUnevenlySizedShards(t *testing.T) {
 	dir := t.TempDir()
-	want := newRandomTable(0, newImageTable(0).fields...)
+	want := storagetest.NewRandomTable(0, storagetest.NewImageTable(0).Fields...)
 	for i, rows := range []int{3, 0, 50, 1, 0, 17, 2} {
-		shard := newImageTable(rows)
-		name := filepath.Join(shard.write(t, 0, max(1, rows/2)), "part-00000.arrow")
+		shard := storagetest.NewImageTable(rows)
+		name := filepath.Join(shard.Write(t, 0, max(1, rows/2)), "part-00000.arrow")
 		if err := os.Rename(name, filepath.Join(dir, fmt.Sprintf("%d.arrow", i))); err != nil {
 			t.Fatal(err)
 		}
-		for c := range want.columns {
-			want.columns[c] = append(want.columns[c], shard.columns[c]...)
+		for c := range want.Columns {
+			want.Columns[c] = append(want.Columns[c], shard.Columns[c]...)
 		}
-		want.rows += rows
+		want.Rows += rows
 	}
-	s := mustOpen(t, dir, storage.Options{})
+	s := storagetest.MustOpen(t, dir, storage.Options{})
 	if !slices.Equal(s.Rows(), []int{3, 0, 50, 1, 0, 17, 2}) || s.Len() != 73 {
 		t.Errorf("got %d rows in shards of %v, want 73 in shards of [3 0 50 1 0 17 2]", s.Len(), s.Rows())
 	}
-	for sample := range want.rows {
+	for sample := range want.Rows {
 		checkSamples(t, s, want, sample)
 	}
-	checkSamples(t, s, want, rand.New(rand.NewPCG(3, 4)).Perm(want.rows)...)
+	checkSamples(t, s, want, rand.New(rand.NewPCG(3, 4)).Perm(want.Rows)...)
 }
 
 // countingAllocator is an Allocator that counts its unreleased buffers, so that tests can detect leaks.
@@ -122,7 +123,7 @@ func (s *countingAllocator) Put(b []byte) {
 
 func TestReadErrors(t *testing.T) {
 	alloc := &countingAllocator{}
-	s := mustOpen(t, newImageTable(10).write(t, 4, 2), storage.Options{Alloc: alloc})
+	s := storagetest.MustOpen(t, storagetest.NewImageTable(10).Write(t, 4, 2), storage.Options{Alloc: alloc})
 	for _, sample := range []int{-1, 10, math.MaxInt, math.MinInt} {
 		_, err := s.Read(t.Context(), batch.Step{Samples: []int{3, sample, 4}})
 		var at *batch.SampleError
@@ -156,7 +157,7 @@ func TestReadErrors(t *testing.T) {
 
 // The number of allocations per Read does not grow with the batch size.
 func TestReadAllocationsAreConstant(t *testing.T) {
-	s := mustOpen(t, newImageTable(1000).write(t, 100, 10), storage.Options{Alloc: &countingAllocator{}})
+	s := storagetest.MustOpen(t, storagetest.NewImageTable(1000).Write(t, 100, 10), storage.Options{Alloc: &countingAllocator{}})
 	count := func(samples []int) float64 {
 		read := func() {
 			b, err := s.Read(t.Context(), batch.Step{Samples: samples})
@@ -183,8 +184,8 @@ func TestReadAllocationsAreConstant(t *testing.T) {
 }
 
 func TestOpenAcceptsDirectoriesGlobsAndFiles(t *testing.T) {
-	want := newImageTable(10)
-	dir := want.write(t, 4, 0)
+	want := storagetest.NewImageTable(10)
+	dir := want.Write(t, 4, 0)
 	if err := errors.Join(os.WriteFile(filepath.Join(dir, "notes.txt"), nil, 0o666), os.WriteFile(filepath.Join(dir, "._part-00000.arrow"), nil, 0o666)); err != nil {
 		t.Fatal(err)
 	}
@@ -195,34 +196,34 @@ func TestOpenAcceptsDirectoriesGlobsAndFiles(t *testing.T) {
 	if err := os.Rename(dir, odd); err != nil {
 		t.Fatal(err)
 	}
-	checkSamples(t, mustOpen(t, odd, storage.Options{Checksums: true}), want, 0, 9, 4)
+	checkSamples(t, storagetest.MustOpen(t, odd, storage.Options{Checksums: true}), want, 0, 9, 4)
 
 	// A glob pattern selects shards. A single file may have any name.
-	dir = want.write(t, 4, 0)
-	checkSamples(t, mustOpen(t, filepath.Join(dir, "part-0000[01].arrow"), storage.Options{Checksums: true}), want, 7, 3, 4)
-	checkSamples(t, mustOpen(t, filepath.Join(dir, "part-00000.arrow"), storage.Options{Checksums: true}), want, 3, 0)
-	dir = want.write(t, 4, 0)
+	dir = want.Write(t, 4, 0)
+	checkSamples(t, storagetest.MustOpen(t, filepath.Join(dir, "part-0000[01].arrow"), storage.Options{Checksums: true}), want, 7, 3, 4)
+	checkSamples(t, storagetest.MustOpen(t, filepath.Join(dir, "part-00000.arrow"), storage.Options{Checksums: true}), want, 3, 0)
+	dir = want.Write(t, 4, 0)
 	if err := os.Rename(filepath.Join(dir, "part-00000.arrow"), filepath.Join(dir, "first")); err != nil {
 		t.Fatal(err)
 	}
-	checkSamples(t, mustOpen(t, filepath.Join(dir, "first"), storage.Options{}), want, 3, 0)
+	checkSamples(t, storagetest.MustOpen(t, filepath.Join(dir, "first"), storage.Options{}), want, 3, 0)
 
 	// Each directory has its own index.json.
 	root := t.TempDir()
 	for i, rows := range []int{2, 3} {
-		if err := os.Rename(newImageTable(rows).write(t, 0, 0), filepath.Join(root, fmt.Sprint(i))); err != nil {
+		if err := os.Rename(storagetest.NewImageTable(rows).Write(t, 0, 0), filepath.Join(root, fmt.Sprint(i))); err != nil {
 			t.Fatal(err)
 		}
 	}
-	if s := mustOpen(t, filepath.Join(root, "*", "*.arrow"), storage.Options{Checksums: true}); !slices.Equal(s.Rows(), []int{2, 3}) {
+	if s := storagetest.MustOpen(t, filepath.Join(root, "*", "*.arrow"), storage.Options{Checksums: true}); !slices.Equal(s.Rows(), []int{2, 3}) {
 		t.Errorf("shard sizes = %v, want [2 3]", s.Rows())
 	}
 }
 
 func TestOpenRejectsInvalidPathsAndOptions(t *testing.T) {
-	empty, good := t.TempDir(), newImageTable(3).write(t, 0, 0)
+	empty, good := t.TempDir(), storagetest.NewImageTable(3).Write(t, 0, 0)
 	bare := t.TempDir() // without index.json
-	if err := os.Rename(filepath.Join(newImageTable(3).write(t, 0, 0), "part-00000.arrow"), filepath.Join(bare, "x.arrow")); err != nil {
+	if err := os.Rename(filepath.Join(storagetest.NewImageTable(3).Write(t, 0, 0), "part-00000.arrow"), filepath.Join(bare, "x.arrow")); err != nil {
 		t.Fatal(err)
 	}
 	prose := filepath.Join(t.TempDir(), "LICENSE")
@@ -238,7 +239,7 @@ func TestOpenRejectsInvalidPathsAndOptions(t *testing.T) {
 		want string
 	}{
 		{"", storage.Options{}, "path is empty"},
-		{filepath.Join(empty, "none"), storage.Options{}, filepath.Join(empty, "none") + ": " + noSuchFile},
+		{filepath.Join(empty, "none"), storage.Options{}, filepath.Join(empty, "none") + ": " + storagetest.NoSuchFile},
 		{empty, storage.Options{}, empty + ": no files"},
 		{filepath.Join(empty, "*.arrow"), storage.Options{}, filepath.Join(empty, "*.arrow") + ": no files"},
 		{filepath.Join(empty, "[*.arrow"), storage.Options{}, filepath.Join(empty, "[*.arrow") + ": syntax error"},
@@ -272,7 +273,7 @@ func TestOpenRejectsShardsWithDifferentSchemas(t *testing.T) {
 	} {
 		dir := t.TempDir()
 		for i, fields := range [][]batch.Field{{a, b}, tt.second} {
-			if err := os.Rename(filepath.Join(newRandomTable(2, fields...).write(t, 0, 0), "part-00000.arrow"), filepath.Join(dir, fmt.Sprintf("%d.arrow", i))); err != nil {
+			if err := os.Rename(filepath.Join(storagetest.NewRandomTable(2, fields...).Write(t, 0, 0), "part-00000.arrow"), filepath.Join(dir, fmt.Sprintf("%d.arrow", i))); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -302,7 +303,7 @@ func TestManifestMismatchIsDetected(t *testing.T) {
 		{"a truncated shard", func(dir string) error { return os.Truncate(filepath.Join(dir, "part-00001.arrow"), 100) },
 			"part-00001.arrow", "truncated Arrow file: no footer "},
 		{"another shard with its name", func(dir string) error {
-			return copyFile(filepath.Join(dir, "part-00002.arrow"), filepath.Join(dir, "part-00001.arrow"))
+			return storagetest.CopyFile(filepath.Join(dir, "part-00002.arrow"), filepath.Join(dir, "part-00001.arrow"))
 		}, "part-00001.arrow", " listed in DIR/index.json, so it was truncated or replaced"},
 		{"other rows", replaceInManifest(`"rows": 2`, `"rows": 3`), "part-00002.arrow", "file has 2 rows, but DIR/index.json lists 3"},
 		{"another schema", replaceInManifest(`"int32"`, `"int64"`), "part-00000.arrow", "column 1 is label int64 in file DIR/index.json, but label int32 in file DIR/part-00000.arrow"},
@@ -311,7 +312,7 @@ func TestManifestMismatchIsDetected(t *testing.T) {
 		{"a path", replaceInManifest(`part-00000.arrow`, `../part-00000.arrow`), "index.json", "must refer to a file in the same directory"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			dir := newImageTable(10).write(t, 4, 0)
+			dir := storagetest.NewImageTable(10).Write(t, 4, 0)
 			if err := tt.change(dir); err != nil {
 				t.Fatal(err)
 			}
@@ -337,14 +338,6 @@ func TestManifestMismatchIsDetected(t *testing.T) {
 	}
 }
 
-func copyFile(from, to string) error {
-	b, err := os.ReadFile(from)
-	if err != nil {
-		return err
-	}
-	return os.WriteFile(to, b, 0o666)
-}
-
 // replaceInManifest returns a function that replaces the first occurrence of old with new in a directory's
 // index.json.
 func replaceInManifest(old, new string) func(dir string) error {
@@ -363,7 +356,7 @@ func replaceInManifest(old, new string) func(dir string) error {
 
 // A flipped bit in any byte of a shard is detected by Verify, and by Open with Options.Checksums.
 func TestChecksumsDetectBitFlips(t *testing.T) {
-	dir := newImageTable(3).write(t, 0, 0)
+	dir := storagetest.NewImageTable(3).Write(t, 0, 0)
 	name := filepath.Join(dir, "part-00000.arrow")
 	content, err := os.ReadFile(name)
 	if err != nil {
@@ -375,7 +368,7 @@ func TestChecksumsDetectBitFlips(t *testing.T) {
 	}
 	defer f.Close()
 	quiet := 0 // number of corruptions that only the checksum detects
-	stride := longOrQuick(t, 1, 5)
+	stride := storagetest.LongOrQuick(t, 1, 5)
 	for i := 0; i < len(content); i += stride {
 		b := content[i]
 		if _, err := f.WriteAt([]byte{b ^ 1<<(i%8)}, int64(i)); err != nil {
@@ -394,16 +387,16 @@ func TestChecksumsDetectBitFlips(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if quiet < longOrQuick(t, 57, 11) {
+	if quiet < storagetest.LongOrQuick(t, 57, 11) {
 		t.Errorf("only the checksum found %d damaged bytes, want at least the 57 values", quiet)
 	}
-	mustOpen(t, dir, storage.Options{Checksums: true})
+	storagetest.MustOpen(t, dir, storage.Options{Checksums: true})
 }
 
 // If a shard is truncated after Open, reading its rows fails. This includes truncation within the last memory page,
 // where the missing bytes read as zeros instead of causing a fault.
 func TestShardTruncatedAfterOpenIsDetected(t *testing.T) {
-	rows := newRandomTable(400, batch.Field{Name: "x", Type: batch.Uint8, Shape: []int{50}}, batch.Field{Name: "y", Type: batch.Uint8, Shape: []int{50}})
+	rows := storagetest.NewRandomTable(400, batch.Field{Name: "x", Type: batch.Uint8, Shape: []int{50}}, batch.Field{Name: "y", Type: batch.Uint8, Shape: []int{50}})
 	const page = 4096
 	for _, at := range []func(size int) int{
 		func(size int) int { return 0 },
@@ -414,11 +407,11 @@ func TestShardTruncatedAfterOpenIsDetected(t *testing.T) {
 		func(size int) int { return size - 5000 },
 		func(size int) int { return size - 1 },
 	} {
-		checkTruncationAfterOpen(t, rows, rows.write(t, 200, 20), at)
+		checkTruncationAfterOpen(t, rows, rows.Write(t, 200, 20), at)
 		dir := filepath.Join(t.TempDir(), "packed")
 		w, err := storage.Create(dir, storage.WriterConfig{RowsPerShard: 200, RowsPerBatch: 20})
 		if err == nil {
-			err = errors.Join(w.WritePacked(nil, rows.allRows()...), w.Close())
+			err = errors.Join(w.WritePacked(nil, rows.AllRows()...), w.Close())
 		}
 		if err != nil {
 			t.Fatal(err)
@@ -429,7 +422,7 @@ func TestShardTruncatedAfterOpenIsDetected(t *testing.T) {
 
 // checkTruncationAfterOpen opens the shards in dir, and then truncates the second shard to the length that
 // truncatedSize returns. It checks that reading that shard fails, and that the first shard is still readable.
-func checkTruncationAfterOpen(t *testing.T, rows testTable, dir string, truncatedSize func(size int) int) {
+func checkTruncationAfterOpen(t *testing.T, rows storagetest.Table, dir string, truncatedSize func(size int) int) {
 	t.Helper()
 	needs.ChangingOpenFiles(t)
 	name := filepath.Join(dir, "part-00001.arrow")
@@ -439,7 +432,7 @@ func checkTruncationAfterOpen(t *testing.T, rows testTable, dir string, truncate
 	}
 	size := int(info.Size())
 	alloc := &countingAllocator{}
-	s := mustOpen(t, dir, storage.Options{Alloc: alloc})
+	s := storagetest.MustOpen(t, dir, storage.Options{Alloc: alloc})
 	if err := os.Truncate(name, int64(truncatedSize(size))); err != nil {
 		t.Fatal(err)
 	}
@@ -467,9 +460,9 @@ func checkTruncationAfterOpen(t *testing.T, rows testTable, dir string, truncate
 // Large batches use a copy routine that bypasses the CPU caches. It must also return the correct rows and detect a
 // truncated file.
 func TestReadLargeBatch(t *testing.T) {
-	rows := newRandomTable(8, batch.Field{Name: "x", Type: batch.Uint8, Shape: []int{1<<20 + 3}})
-	dir := rows.write(t, 0, 0)
-	s := mustOpen(t, dir, storage.Options{})
+	rows := storagetest.NewRandomTable(8, batch.Field{Name: "x", Type: batch.Uint8, Shape: []int{1<<20 + 3}})
+	dir := rows.Write(t, 0, 0)
+	s := storagetest.MustOpen(t, dir, storage.Options{})
 	all := []int{5, 2, 7, 0, 1, 3, 6, 4}
 	checkSamples(t, s, rows, all...)
 	t.Run("truncated", func(t *testing.T) {
@@ -486,7 +479,7 @@ func TestReadLargeBatch(t *testing.T) {
 // Read recovers only from memory faults in mapped shards. A fault elsewhere, here in a read-only output buffer, must
 // cause a panic.
 func TestReadPanicsOnMemoryFaultOutsideShards(t *testing.T) {
-	dir := newImageTable(3).write(t, 0, 0)
+	dir := storagetest.NewImageTable(3).Write(t, 0, 0)
 	f, err := os.Open(filepath.Join(dir, "part-00000.arrow"))
 	if err != nil {
 		t.Fatal(err)
@@ -497,7 +490,7 @@ func TestReadPanicsOnMemoryFaultOutsideShards(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer m.Close()
-	s := mustOpen(t, dir, storage.Options{Alloc: readOnlyAllocator(m.Bytes())})
+	s := storagetest.MustOpen(t, dir, storage.Options{Alloc: readOnlyAllocator(m.Bytes())})
 	defer func() {
 		if p, ok := recover().(interface{ Addr() uintptr }); !ok {
 			t.Errorf("%v, want the fault", p)
@@ -516,14 +509,14 @@ func (readOnlyAllocator) Put([]byte)                  {}
 // If Close runs concurrently with Read, each Read either returns the correct rows or reports that the table is
 // closed.
 func TestConcurrentReadAndClose(t *testing.T) {
-	want := newImageTable(5000)
-	dir := want.write(t, 1000, 100)
+	want := storagetest.NewImageTable(5000)
+	dir := want.Write(t, 1000, 100)
 	var orders [4][]int
 	var labels [4][]byte
 	for g := range orders {
 		orders[g] = rand.New(rand.NewPCG(uint64(g), 7)).Perm(5000)
 		for _, sample := range orders[g] {
-			labels[g] = append(labels[g], want.valueBytes(1, sample)...)
+			labels[g] = append(labels[g], want.ValueBytes(1, sample)...)
 		}
 	}
 	for range 10 {
@@ -577,7 +570,7 @@ func TestReadLargeRows(t *testing.T) {
 	if err := errors.Join(w.Write(batch.Values("x", data, size)), w.Close()); err != nil {
 		t.Fatal(err)
 	}
-	table := mustOpen(t, dir, storage.Options{})
+	table := storagetest.MustOpen(t, dir, storage.Options{})
 	for range 3 {
 		for _, sample := range rand.New(rand.NewPCG(1, 2)).Perm(rows) {
 			b, err := table.Read(t.Context(), batch.Step{Samples: []int{sample}})

@@ -13,6 +13,7 @@ import (
 	"github.com/shardfeed/shardfeed/internal/files/cachedir"
 	"github.com/shardfeed/shardfeed/internal/storage"
 	"github.com/shardfeed/shardfeed/internal/storage/mapped"
+	"github.com/shardfeed/shardfeed/internal/storagetest"
 	"github.com/shardfeed/shardfeed/internal/testsupport/needs"
 )
 
@@ -27,7 +28,7 @@ type rowCopyFixture struct {
 // that even a small table gets a row-major copy.
 func newRowCopyFixture(t *testing.T) rowCopyFixture {
 	// No copy is made if the real disk is nearly full.
-	t.Cleanup(storage.SetDiskFree(func(string) (free, size int64) { return 1 << 40, 1 << 40 }))
+	t.Cleanup(storagetest.SetDiskFree(func(string) (free, size int64) { return 1 << 40, 1 << 40 }))
 	after, least := mapped.CopyAfter, mapped.MinCopy
 	mapped.CopyAfter, mapped.MinCopy = 1, 1
 	t.Cleanup(func() { mapped.CopyAfter, mapped.MinCopy = after, least })
@@ -45,9 +46,9 @@ func (c rowCopyFixture) requireNoError(err error) {
 func (c rowCopyFixture) open(path string, opts storage.Options, wantCopy bool) (_ *storage.Table, compare func()) {
 	c.Helper()
 	opts.Cache = c.dir
-	table := mustOpen(c, path, opts)
+	table := storagetest.MustOpen(c, path, opts)
 	opts.Cache, opts.CacheSize = c.TempDir(), 1
-	plain := mustOpen(c, path, opts)
+	plain := storagetest.MustOpen(c, path, opts)
 	compare = func() { checkSameRows(c.T, table, plain, rand.New(rand.NewPCG(1, 2)).Perm(table.Len())) }
 	compare()
 	if got := table.AwaitCopy(); got != wantCopy || plain.AwaitCopy() {
@@ -73,12 +74,12 @@ func (c rowCopyFixture) copyPath() string {
 }
 
 // newInt32Table returns a random table with five int32 columns and one column of int32 vectors.
-func newInt32Table(rows int) testTable {
+func newInt32Table(rows int) storagetest.Table {
 	var fields []batch.Field
 	for _, name := range "abcde" {
 		fields = append(fields, batch.Field{Name: string(name), Type: batch.Int32})
 	}
-	return newRandomTable(rows, append(fields, batch.Field{Name: "v", Type: batch.Int32, Shape: []int{16}})...)
+	return storagetest.NewRandomTable(rows, append(fields, batch.Field{Name: "v", Type: batch.Int32, Shape: []int{16}})...)
 }
 
 func TestRowMajorCopyMatchesOriginalShards(t *testing.T) {
@@ -95,19 +96,19 @@ func TestRowMajorCopyMatchesOriginalShards(t *testing.T) {
 	c.open(plain, storage.Options{Nulls: true, Columns: []string{"int8", "large", "text"}}, false)
 	c.open(packed, storage.Options{Nulls: true}, false)
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(8))
-	c.open(newInt32Table(25_000).write(t, 11_000, 1000), storage.Options{}, true) // a row spans two blocks
+	c.open(newInt32Table(25_000).Write(t, 11_000, 1000), storage.Options{}, true) // a row spans two blocks
 }
 
 func TestConcurrentTablesShareOneRowMajorCopy(t *testing.T) {
-	c, dir := newRowCopyFixture(t), newInt32Table(500).write(t, 200, 50)
-	first := mustOpen(t, dir, storage.Options{Cache: c.dir})
+	c, dir := newRowCopyFixture(t), newInt32Table(500).Write(t, 200, 50)
+	first := storagetest.MustOpen(t, dir, storage.Options{Cache: c.dir})
 	if checkSameRows(t, first, first, []int{1, 2, 3}); first.AwaitCopy() {
 		t.Error("reading in order made a copy")
 	}
 	var ranks sync.WaitGroup
 	var files [4]os.FileInfo
 	for i := range files {
-		table := mustOpen(t, dir, storage.Options{Cache: c.dir})
+		table := storagetest.MustOpen(t, dir, storage.Options{Cache: c.dir})
 		ranks.Go(func() {
 			if checkSameRows(t, table, table, []int{9, 1}); table.AwaitCopy() {
 				files[i], _ = os.Stat(c.copyPath())
@@ -138,7 +139,7 @@ func TestConcurrentTablesShareOneRowMajorCopy(t *testing.T) {
 }
 
 func TestStaleOrCorruptRowMajorCopyIsNotUsed(t *testing.T) {
-	c, dir := newRowCopyFixture(t), newInt32Table(500).write(t, 500, 500)
+	c, dir := newRowCopyFixture(t), newInt32Table(500).Write(t, 500, 500)
 	flip := func(name string) {
 		info, err := os.Stat(name)
 		c.requireNoError(err)
@@ -173,10 +174,10 @@ func TestStaleOrCorruptRowMajorCopyIsNotUsed(t *testing.T) {
 }
 
 func TestCloseRemovesUnfinishedRowMajorCopy(t *testing.T) {
-	c, dir := newRowCopyFixture(t), newInt32Table(500).write(t, 0, 0)
+	c, dir := newRowCopyFixture(t), newInt32Table(500).Write(t, 0, 0)
 	now := time.Now().Round(time.Second) // copying waits while a whole-second modification time is recent
 	c.requireNoError(os.Chtimes(filepath.Join(dir, "part-00000.arrow"), now, now))
-	table := mustOpen(t, dir, storage.Options{Cache: c.dir})
+	table := storagetest.MustOpen(t, dir, storage.Options{Cache: c.dir})
 	for files := []string(nil); files == nil; files, _ = filepath.Glob(filepath.Join(c.dir, "*", "*rows*")) {
 		if checkSameRows(t, table, table, []int{9, 1}); time.Since(now) > time.Minute {
 			t.Fatal("no copy was started")
@@ -190,7 +191,7 @@ func TestCloseRemovesUnfinishedRowMajorCopy(t *testing.T) {
 
 func TestRowMajorCopyRespectsCacheSizeLimit(t *testing.T) {
 	c, rows := newRowCopyFixture(t), newInt32Table(500)
-	a, b, one := rows.write(t, 0, 0), rows.write(t, 0, 0), storage.Options{CacheSize: 60_000}
+	a, b, one := rows.Write(t, 0, 0), rows.Write(t, 0, 0), storage.Options{CacheSize: 60_000}
 	c.openAndClose(a, one, true)
 	c.openAndClose(b, one, false)
 	c.requireNoError(os.Chtimes(filepath.Join(filepath.Dir(c.copyPath()), "about.json"), time.Unix(1, 0), time.Unix(1, 0)))
@@ -201,6 +202,6 @@ func TestRowMajorCopyRespectsCacheSizeLimit(t *testing.T) {
 	c.openAndClose(a, one, true)
 
 	rowCopyFixture{t, filepath.Join(c.copyPath(), "unwritable")}.open(a, storage.Options{}, false)
-	defer storage.SetDiskFree(func(string) (free, size int64) { return 1e6, 1e7 })()
+	defer storagetest.SetDiskFree(func(string) (free, size int64) { return 1e6, 1e7 })()
 	rowCopyFixture{t, t.TempDir()}.open(a, storage.Options{}, false)
 }

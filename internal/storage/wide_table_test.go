@@ -16,16 +16,17 @@ import (
 	"github.com/shardfeed/shardfeed/internal/files/mmap"
 	"github.com/shardfeed/shardfeed/internal/files/slashpath"
 	"github.com/shardfeed/shardfeed/internal/storage"
+	"github.com/shardfeed/shardfeed/internal/storagetest"
 )
 
 // newMixedTypeTable returns a random table with scalar columns of every numeric type, several fixed-size array
 // columns, and a text column.
-func newMixedTypeTable(rows int) testTable {
+func newMixedTypeTable(rows int) storagetest.Table {
 	var fields []batch.Field
 	for typ := batch.Int8; typ <= batch.Float64; typ++ {
 		fields = append(fields, batch.Field{Name: typ.String(), Type: typ}, batch.Field{Name: fmt.Sprintf("%v again", typ), Type: typ})
 	}
-	return newRandomTable(rows, append(fields,
+	return storagetest.NewRandomTable(rows, append(fields,
 		batch.Field{Name: "text", Type: batch.Uint8, Shape: []int{-1}},
 		batch.Field{Name: "pair", Type: batch.Int16, Shape: []int{2}},
 		batch.Field{Name: "bytes", Type: batch.Uint8, Shape: []int{2, 2}},
@@ -36,11 +37,11 @@ func newMixedTypeTable(rows int) testTable {
 
 // writePackedAndPlain writes want twice, in the packed row-major layout and as ordinary Arrow shards, and returns
 // both directories. If nulls is true, about a fifth of the values in every third column are null.
-func writePackedAndPlain(t *testing.T, want testTable, nulls bool) (packed, plain string) {
-	null := make([][]bool, len(want.fields))
+func writePackedAndPlain(t *testing.T, want storagetest.Table, nulls bool) (packed, plain string) {
+	null := make([][]bool, len(want.Fields))
 	for i := range null {
 		if nulls && i%3 == 0 {
-			null[i] = make([]bool, want.rows)
+			null[i] = make([]bool, want.Rows)
 			for k := range null[i] {
 				null[i][k] = rand.IntN(5) == 0
 			}
@@ -54,7 +55,7 @@ func writePackedAndPlain(t *testing.T, want testTable, nulls bool) (packed, plai
 			t.Fatal(err)
 		}
 		defer w.Abort()
-		if err := write(w, null, want.allRows()...); err != nil {
+		if err := write(w, null, want.AllRows()...); err != nil {
 			t.Fatal(err)
 		}
 		if err := w.Close(); err != nil {
@@ -83,7 +84,7 @@ func TestPackedShardsMatchPlainShards(t *testing.T) {
 		packed, plain := writePackedAndPlain(t, want, nulls)
 		for _, columns := range [][]string{nil, {"int16", "float64"}, {"vector", "text", "int8", "int64 again", "large"}, {"bytes"}, {"pair", "uint64"}, {"large"}} {
 			opts := storage.Options{Columns: columns, Nulls: true}
-			a, b := mustOpen(t, packed, opts), mustOpen(t, plain, opts)
+			a, b := storagetest.MustOpen(t, packed, opts), storagetest.MustOpen(t, plain, opts)
 			if !slices.EqualFunc(a.Columns(), b.Columns(), func(a, b storage.Column) bool { return a.Field.Equal(b.Field) && a.Kind == b.Kind }) {
 				t.Fatalf("packed shards have the columns %v, want %v", a.Columns(), b.Columns())
 			}
@@ -91,13 +92,13 @@ func TestPackedShardsMatchPlainShards(t *testing.T) {
 				t.Errorf("packed shards have %v nulls, want %v", a.Nulls(), b.Nulls())
 			}
 			for range 20 {
-				checkSameRows(t, a, b, randomSamples(want.rows))
+				checkSameRows(t, a, b, randomSamples(want.Rows))
 			}
 		}
 		if nulls { // Verify is checked only for shards without nulls
 			continue
 		}
-		if v, err := storage.Verify(packed, storage.Options{}, nil, func(p storage.Problem) { t.Error(p) }); err != nil || v.Rows != want.rows {
+		if v, err := storage.Verify(packed, storage.Options{}, nil, func(p storage.Problem) { t.Error(p) }); err != nil || v.Rows != want.Rows {
 			t.Errorf("Verify found %+v, %v", v, err)
 		}
 	}
@@ -139,7 +140,7 @@ func TestPackedShardsHandleNullsLikePlainShards(t *testing.T) {
 		}
 	}
 	opts := storage.Options{Columns: []string{"int16 again", "vector"}, Fill: map[string]float64{"int16 again": -7, "vector": 2.5}}
-	checkSameRows(t, mustOpen(t, packed, opts), mustOpen(t, plain, opts), randomSamples(500))
+	checkSameRows(t, storagetest.MustOpen(t, packed, opts), storagetest.MustOpen(t, plain, opts), randomSamples(500))
 }
 
 func TestMatricesOptionConcatenatesColumns(t *testing.T) {
@@ -147,9 +148,9 @@ func TestMatricesOptionConcatenatesColumns(t *testing.T) {
 	packed, plain := writePackedAndPlain(t, want, true)
 	numbers := []string{"int8", "float16", "uint64", "pair", "float64 again", "float32", "vector", "bytes", "large"}
 	for _, dir := range []string{packed, plain} {
-		all := mustOpen(t, dir, storage.Options{Nulls: true})
-		table := mustOpen(t, dir, storage.Options{Nulls: true, Columns: []string{"x", "text", "same", "int16"}, Matrices: map[string][]string{"x": numbers, "same": {"uint32 again", "uint32"}}})
-		samples := randomSamples(want.rows)
+		all := storagetest.MustOpen(t, dir, storage.Options{Nulls: true})
+		table := storagetest.MustOpen(t, dir, storage.Options{Nulls: true, Columns: []string{"x", "text", "same", "int16"}, Matrices: map[string][]string{"x": numbers, "same": {"uint32 again", "uint32"}}})
+		samples := randomSamples(want.Rows)
 		a, err := all.Read(t.Context(), batch.Step{Samples: samples})
 		if err != nil {
 			t.Fatal(err)
@@ -199,7 +200,7 @@ func toFloat32s(c batch.Column) (values []float32) {
 // A matrix in Options.Matrices contains the listed columns, or all remaining columns if its list is nil. Open
 // rejects conflicting or invalid selections.
 func TestMatrixColumnSelection(t *testing.T) {
-	dir := newRandomTable(9, batch.Field{Name: "a", Type: batch.Int32}, batch.Field{Name: "label", Type: batch.Int32}, batch.Field{Name: "b", Type: batch.Int32}).write(t, 5, 0)
+	dir := storagetest.NewRandomTable(9, batch.Field{Name: "a", Type: batch.Int32}, batch.Field{Name: "label", Type: batch.Int32}, batch.Field{Name: "b", Type: batch.Int32}).Write(t, 5, 0)
 	for _, c := range []struct {
 		columns  []string
 		matrices map[string][]string
@@ -210,7 +211,7 @@ func TestMatrixColumnSelection(t *testing.T) {
 		{[]string{"x", "label"}, map[string][]string{"x": nil}, "[x int32[2] label int32]"},
 		{[]string{"x"}, map[string][]string{"x": {"a"}}, "[x int32[1]]"},
 	} {
-		if got := fmt.Sprint(mustOpen(t, dir, storage.Options{Columns: c.columns, Matrices: c.matrices}).Fields()); got != c.want {
+		if got := fmt.Sprint(storagetest.MustOpen(t, dir, storage.Options{Columns: c.columns, Matrices: c.matrices}).Fields()); got != c.want {
 			t.Errorf("columns %v and matrices %v are %s, want %s", c.columns, c.matrices, got, c.want)
 		}
 	}
@@ -228,7 +229,7 @@ func TestMatrixColumnSelection(t *testing.T) {
 			t.Errorf("columns %v and matrices %v: %v, want an error with %s", c.columns, c.matrices, err, c.want)
 		}
 	}
-	dir = newRaggedTable(5).write(t, 0, 0)
+	dir = storagetest.NewRaggedTable(5).Write(t, 0, 0)
 	if _, err := storage.Open(dir, storage.Options{Matrices: map[string][]string{"x": nil}}); err == nil || !strings.Contains(err.Error(), `"x" cannot include variable-length column tokens int32[-1]`) {
 		t.Errorf("a matrix of lists: %v", err)
 	}
@@ -246,7 +247,7 @@ func BenchmarkTable(b *testing.B) {
 		}
 		fields = append(fields, batch.Field{Name: fmt.Sprint(i), Type: typ})
 	}
-	columns := newRandomTable(rows, fields...).allRows()
+	columns := storagetest.NewRandomTable(rows, fields...).AllRows()
 	all, err := mmap.Anonymous(4 * rows * numbers) // uses huge pages, as NumPy does
 	if err != nil {
 		b.Fatal(err)
@@ -299,7 +300,7 @@ func BenchmarkTable(b *testing.B) {
 		{"columns-matrix", false, map[string][]string{"x": nil}},
 	} {
 		b.Run(c.name, func(b *testing.B) {
-			table := mustOpen(b, dirs[c.pack], storage.Options{Matrices: c.matrices, Alloc: &countingAllocator{}})
+			table := storagetest.MustOpen(b, dirs[c.pack], storage.Options{Matrices: c.matrices, Alloc: &countingAllocator{}})
 			read := func(samples []int) {
 				rows, err := table.Read(b.Context(), batch.Step{Samples: samples})
 				if err != nil {

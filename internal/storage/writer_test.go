@@ -16,6 +16,7 @@ import (
 	"github.com/shardfeed/shardfeed/internal/files/slashpath"
 	"github.com/shardfeed/shardfeed/internal/storage"
 	"github.com/shardfeed/shardfeed/internal/storage/index/manifest"
+	"github.com/shardfeed/shardfeed/internal/storagetest"
 	"github.com/shardfeed/shardfeed/internal/testsupport/long"
 	"github.com/shardfeed/shardfeed/internal/testsupport/needs"
 )
@@ -30,18 +31,18 @@ func TestWriteReadRoundTrip(t *testing.T) {
 				continue
 			}
 			t.Run(fmt.Sprint(typ, shape), func(t *testing.T) {
-				want := newRandomTable(23, batch.Field{Name: "x", Type: typ, Shape: shape}, batch.Field{Name: "y", Type: batch.Uint8})
-				dir := want.write(t, 10, 4)
-				got, batches := readArrow(t, dir, want.fields)
-				if !bytes.Equal(got.columns[0], want.columns[0]) || !bytes.Equal(got.columns[1], want.columns[1]) || !slices.Equal(got.ends[0], want.ends[0]) {
+				want := storagetest.NewRandomTable(23, batch.Field{Name: "x", Type: typ, Shape: shape}, batch.Field{Name: "y", Type: batch.Uint8})
+				dir := want.Write(t, 10, 4)
+				got, batches := readArrow(t, dir, want.Fields)
+				if !bytes.Equal(got.Columns[0], want.Columns[0]) || !bytes.Equal(got.Columns[1], want.Columns[1]) || !slices.Equal(got.Ends[0], want.Ends[0]) {
 					t.Error("the Arrow library read values that differ from those written")
 				}
 				if !slices.Equal(batches, []int{4, 4, 2, 4, 4, 2, 3}) {
 					t.Errorf("record batch sizes = %v, want [4 4 2 4 4 2 3]", batches)
 				}
-				s := mustOpen(t, dir, storage.Options{Checksums: true})
-				if s.Len() != 23 || !slices.Equal(s.Rows(), []int{10, 10, 3}) || !slices.EqualFunc(s.Fields(), want.fields, batch.Field.Equal) {
-					t.Errorf("got %d rows in shards of %v with fields %v, want 23, [10 10 3] and %v", s.Len(), s.Rows(), s.Fields(), want.fields)
+				s := storagetest.MustOpen(t, dir, storage.Options{Checksums: true})
+				if s.Len() != 23 || !slices.Equal(s.Rows(), []int{10, 10, 3}) || !slices.EqualFunc(s.Fields(), want.Fields, batch.Field.Equal) {
+					t.Errorf("got %d rows in shards of %v with fields %v, want 23, [10 10 3] and %v", s.Len(), s.Rows(), s.Fields(), want.Fields)
 				}
 				all := make([]int, 23)
 				for k := range all {
@@ -55,8 +56,8 @@ func TestWriteReadRoundTrip(t *testing.T) {
 
 // The output files are identical regardless of how the rows are divided among calls to Write.
 func TestOutputIsIndependentOfWriteSize(t *testing.T) {
-	for _, want := range []testTable{newImageTable(100), newRaggedTable(100)} {
-		whole := want.write(t, 33, 7)
+	for _, want := range []storagetest.Table{storagetest.NewImageTable(100), storagetest.NewRaggedTable(100)} {
+		whole := want.Write(t, 33, 7)
 		for _, piece := range []int{1, 2, 7, 8, 33, 50} {
 			dir := filepath.Join(t.TempDir(), "shards")
 			w, err := storage.Create(dir, storage.WriterConfig{RowsPerShard: 33, RowsPerBatch: 7})
@@ -64,7 +65,7 @@ func TestOutputIsIndependentOfWriteSize(t *testing.T) {
 				t.Fatal(err)
 			}
 			for row := 0; row < 100; row += piece {
-				columns := want.slice(row, min(row+piece, 100))
+				columns := want.Slice(row, min(row+piece, 100))
 				if err := w.Write(columns...); err != nil {
 					t.Fatal(err)
 				}
@@ -88,14 +89,14 @@ func TestOutputIsIndependentOfWriteSize(t *testing.T) {
 }
 
 func TestWriterRecordsShardsInManifest(t *testing.T) {
-	want := newImageTable(25)
-	dir := want.write(t, 10, 0)
+	want := storagetest.NewImageTable(25)
+	dir := want.Write(t, 10, 0)
 	m, err := manifest.Read(dir)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if !slices.EqualFunc(m.Schema, want.fields, batch.Field.Equal) || len(m.Shards) != 3 {
-		t.Errorf("manifest = %+v, want 3 shards with schema %v", m, want.fields)
+	if !slices.EqualFunc(m.Schema, want.Fields, batch.Field.Equal) || len(m.Shards) != 3 {
+		t.Errorf("manifest = %+v, want 3 shards with schema %v", m, want.Fields)
 	}
 	for i, s := range m.Shards {
 		content, err := os.ReadFile(filepath.Join(dir, s.Name))
@@ -109,7 +110,7 @@ func TestWriterRecordsShardsInManifest(t *testing.T) {
 // By default, the Writer limits a record batch to about 1 MiB.
 func TestWriterDefaultRecordBatchSize(t *testing.T) {
 	row := batch.Field{Name: "x", Type: batch.Uint8, Shape: []int{300_000}}
-	dir := newRandomTable(10, row).write(t, 0, 0)
+	dir := storagetest.NewRandomTable(10, row).Write(t, 0, 0)
 	if _, batches := readArrow(t, dir, []batch.Field{row}); !slices.Equal(batches, []int{3, 3, 3, 1}) {
 		t.Errorf("record batch sizes = %v, want [3 3 3 1]", batches)
 	}
@@ -118,7 +119,7 @@ func TestWriterDefaultRecordBatchSize(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := w.Write(newImageTable(2).allRows()...); err != nil {
+	if err := w.Write(storagetest.NewImageTable(2).AllRows()...); err != nil {
 		t.Error(err)
 	}
 	if err := w.Close(); err != nil {
@@ -127,8 +128,8 @@ func TestWriterDefaultRecordBatchSize(t *testing.T) {
 }
 
 func TestWriteAndReadEmptyTable(t *testing.T) {
-	want := newImageTable(0)
-	s := mustOpen(t, want.write(t, 10, 0), storage.Options{Checksums: true})
+	want := storagetest.NewImageTable(0)
+	s := storagetest.MustOpen(t, want.Write(t, 10, 0), storage.Options{Checksums: true})
 	if s.Len() != 0 || !slices.Equal(s.Rows(), []int{0}) || len(s.Fields()) != 2 {
 		t.Errorf("got %d rows in shards of %v with fields %v, want one empty shard with 2 fields", s.Len(), s.Rows(), s.Fields())
 	}
@@ -144,7 +145,7 @@ func TestCreateRejectsNegativeRowLimits(t *testing.T) {
 		if _, err := storage.Create(filepath.Join(parent, "shards"), cfg); err == nil || !strings.Contains(err.Error(), "must not be negative") {
 			t.Errorf("Create(%+v) = %v, want an error about the negative limit", cfg, err)
 		}
-		if left := listDir(t, parent); len(left) > 0 {
+		if left := storagetest.ListDir(t, parent); len(left) > 0 {
 			t.Errorf("%+v: %v is left", cfg, left)
 		}
 	}
@@ -176,8 +177,8 @@ func TestWriteRejectsInvalidColumns(t *testing.T) {
 	refuse("is not valid UTF-8", of("\xff", batch.Uint8))
 	refuse("more than 32 dimensions", of("x", batch.Uint8, slices.Repeat([]int{1}, 33)...))
 
-	want := newRaggedTable(2)
-	good := want.allRows() // tokens, id, boxes, text
+	want := storagetest.NewRaggedTable(2)
+	good := want.AllRows() // tokens, id, boxes, text
 	changed := func(i int, change func(*batch.Column)) []batch.Column {
 		columns := slices.Clone(good)
 		columns[i].Offsets = slices.Clone(columns[i].Offsets)
@@ -209,7 +210,7 @@ func TestWriteRejectsInvalidColumns(t *testing.T) {
 	if err := w.Write(good...); err == nil || !strings.Contains(err.Error(), "after Close") {
 		t.Errorf("got error %v, want one that contains %q", err, "after Close")
 	}
-	s := mustOpen(t, dir, storage.Options{})
+	s := storagetest.MustOpen(t, dir, storage.Options{})
 	if s.Len() != 4 {
 		t.Errorf("%d rows, want 4", s.Len())
 	}
@@ -228,33 +229,20 @@ func TestCloseWithoutWriteFails(t *testing.T) {
 			t.Errorf("got error %v, want one that contains %q", err, "Close called before Write")
 		}
 	}
-	if left := listDir(t, parent); len(left) > 0 {
+	if left := storagetest.ListDir(t, parent); len(left) > 0 {
 		t.Errorf("leftover files: %q", left)
 	}
-}
-
-// listDir returns the names of the entries in dir.
-func listDir(t *testing.T, dir string) (names []string) {
-	t.Helper()
-	entries, err := os.ReadDir(dir)
-	if err != nil {
-		t.Fatal(err)
-	}
-	for _, e := range entries {
-		names = append(names, e.Name())
-	}
-	return names
 }
 
 func TestWriterAbortRemovesPartialOutput(t *testing.T) {
 	for _, rows := range []int{0, 1, 5, 25} {
 		parent := t.TempDir()
-		want := newImageTable(rows)
+		want := storagetest.NewImageTable(rows)
 		w, err := storage.Create(filepath.Join(parent, "shards"), storage.WriterConfig{RowsPerShard: 10, RowsPerBatch: 3})
 		if err != nil {
 			t.Fatal(err)
 		}
-		if err := w.Write(want.allRows()...); err != nil {
+		if err := w.Write(want.AllRows()...); err != nil {
 			t.Fatal(err)
 		}
 		for range 2 {
@@ -262,10 +250,10 @@ func TestWriterAbortRemovesPartialOutput(t *testing.T) {
 				t.Error(err)
 			}
 		}
-		if got := listDir(t, parent); len(got) > 0 {
+		if got := storagetest.ListDir(t, parent); len(got) > 0 {
 			t.Errorf("leftover files: %q", got)
 		}
-		if err := w.Write(want.allRows()...); err == nil || !strings.Contains(err.Error(), "aborted") {
+		if err := w.Write(want.AllRows()...); err == nil || !strings.Contains(err.Error(), "aborted") {
 			t.Errorf("got error %v, want one that contains %q", err, "aborted")
 		}
 		if err := w.Close(); err == nil || !strings.Contains(err.Error(), "aborted") {
@@ -295,7 +283,7 @@ func TestCreateRejectsOccupiedOutputPath(t *testing.T) {
 			t.Errorf("Create(%s) = %v, want an error that mentions %s", below, err, file)
 		}
 	}
-	if got := listDir(t, parent); len(got) != len(occupied) {
+	if got := storagetest.ListDir(t, parent); len(got) != len(occupied) {
 		t.Errorf("directory contains %q, want only %q", got, occupied)
 	}
 }
@@ -305,15 +293,15 @@ func TestCloseDoesNotReplaceNonEmptyDirectory(t *testing.T) {
 	for _, files := range []bool{false, true} {
 		parent := t.TempDir()
 		dir := filepath.Join(parent, "shards")
-		want := newImageTable(5)
+		want := storagetest.NewImageTable(5)
 		w, err := storage.Create(dir, storage.WriterConfig{})
 		if err != nil {
 			t.Fatal(err)
 		}
-		if err := w.Write(want.allRows()...); err != nil {
+		if err := w.Write(want.AllRows()...); err != nil {
 			t.Fatal(err)
 		}
-		if got := listDir(t, parent); len(got) != 1 || got[0] == "shards" || got[0][0] != '.' {
+		if got := storagetest.ListDir(t, parent); len(got) != 1 || got[0] == "shards" || got[0][0] != '.' {
 			t.Errorf("before Close, directory contains %q, want one hidden entry", got)
 		}
 		if err := os.Mkdir(dir, 0o777); err != nil {
@@ -331,12 +319,12 @@ func TestCloseDoesNotReplaceNonEmptyDirectory(t *testing.T) {
 		if again := w.Close(); (again == nil) != (err == nil) {
 			t.Errorf("the second Close: %v after %v", again, err)
 		}
-		if got := listDir(t, parent); len(got) != 1 || got[0] != "shards" {
+		if got := storagetest.ListDir(t, parent); len(got) != 1 || got[0] != "shards" {
 			t.Errorf("parent directory contains %q, want only shards", got)
 		}
 		if !files {
-			checkSamples(t, mustOpen(t, dir, storage.Options{}), want, 4, 0)
-		} else if got := listDir(t, dir); len(got) != 1 {
+			checkSamples(t, storagetest.MustOpen(t, dir, storage.Options{}), want, 4, 0)
+		} else if got := storagetest.ListDir(t, dir); len(got) != 1 {
 			t.Errorf("output directory contains %q, want only the user's file", got)
 		}
 	}
@@ -346,44 +334,44 @@ func TestCloseDoesNotReplaceNonEmptyDirectory(t *testing.T) {
 func TestWriterIsUnaffectedByChdir(t *testing.T) {
 	start := t.TempDir()
 	t.Chdir(start)
-	want := newImageTable(3)
+	want := storagetest.NewImageTable(3)
 	w, err := storage.Create("shards/", storage.WriterConfig{})
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Chdir(t.TempDir())
-	if err := w.Write(want.allRows()...); err != nil {
+	if err := w.Write(want.AllRows()...); err != nil {
 		t.Error(err)
 	}
 	if err := w.Close(); err != nil {
 		t.Error(err)
 	}
-	checkSamples(t, mustOpen(t, filepath.Join(start, "shards"), storage.Options{}), want, 2, 1)
+	checkSamples(t, storagetest.MustOpen(t, filepath.Join(start, "shards"), storage.Options{}), want, 2, 1)
 }
 
 // After an I/O error, Write and Close keep returning that error, and no files are left behind.
 func TestWriteErrorIsSticky(t *testing.T) {
 	needs.ChangingOpenFiles(t)
 	parent := t.TempDir()
-	want := newImageTable(25)
+	want := storagetest.NewImageTable(25)
 	w, err := storage.Create(filepath.Join(parent, "shards"), storage.WriterConfig{RowsPerShard: 10})
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := os.RemoveAll(filepath.Join(parent, listDir(t, parent)[0])); err != nil {
+	if err := os.RemoveAll(filepath.Join(parent, storagetest.ListDir(t, parent)[0])); err != nil {
 		t.Fatal(err)
 	}
-	first := w.Write(want.allRows()...)
+	first := w.Write(want.AllRows()...)
 	if !errors.Is(first, fs.ErrNotExist) || !strings.Contains(first.Error(), "part-00000.arrow") {
 		t.Errorf("without its directory: %v", first)
 	}
-	if err := w.Write(newImageTable(1).allRows()...); err != first {
+	if err := w.Write(storagetest.NewImageTable(1).AllRows()...); err != first {
 		t.Errorf("Write after that: %v", err)
 	}
 	if err := w.Close(); err != first {
 		t.Errorf("Close after that: %v", err)
 	}
-	if got := listDir(t, parent); len(got) > 0 {
+	if got := storagetest.ListDir(t, parent); len(got) > 0 {
 		t.Errorf("leftover files: %q", got)
 	}
 }

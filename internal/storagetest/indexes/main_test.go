@@ -1,0 +1,11 @@
+// Package indexes_test tests writing indexes, and opening datasets through them.
+package indexes_test
+
+import (
+	"testing"
+
+	"github.com/shardfeed/shardfeed/internal/testsupport/testcache"
+	_ "github.com/shardfeed/shardfeed/internal/testsupport/testenv"
+)
+
+func TestMain(m *testing.M) { testcache.Run(m) }
