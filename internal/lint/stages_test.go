@@ -11,7 +11,7 @@ const storageRoot = "."
 
 // storageStages lists the directories of internal/storage. A stage may import only the stages before it.
 var storageStages = []string{
-	"note", "source", "columns", "format", "index", "mapped", "discover", "cache", "scan", "write",
+	"note", "source", "columns", "format", "index", "mapped", "discover", "cache", "scan", "heldout", "write",
 	storageRoot, "verify", "output",
 }
 

@@ -1,15 +1,14 @@
 package storage
 
 import (
-	"io/fs"
 	"maps"
-	"os"
 	"slices"
 	"strings"
 	"time"
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/base/fault"
+	"github.com/shardfeed/shardfeed/internal/files/disk"
 	"github.com/shardfeed/shardfeed/internal/remote/redact"
 	"github.com/shardfeed/shardfeed/internal/storage/scan"
 	"github.com/shardfeed/shardfeed/internal/storage/write/typed"
@@ -78,7 +77,7 @@ func dropConflictingNotes(t, other *coltype.Type) {
 // determine which values are JSON and which numbers are floats. If the file cannot be read twice, such as a pipe,
 // the result is nil. That is not an error, because each value also carries its own type.
 func DeclaredInFiles(path string, opts Options) []coltype.Type {
-	if isPipe(path) {
+	if disk.IsPipe(path) {
 		return nil
 	}
 	warn, subject := opts.withDefaults().Warn, "which types the files of "+redact.Path(path)+" declare"
@@ -113,7 +112,7 @@ func DeclaredInFiles(path string, opts Options) []coltype.Type {
 // declaredForColumns is DeclaredInFiles for a caller that knows the dataset's columns. If the first file's schema
 // declares them all, it decodes no rows.
 func declaredForColumns(path string, opts Options, columns []Column) []coltype.Type {
-	if isPipe(path) {
+	if disk.IsPipe(path) {
 		return nil
 	}
 	if s, err := newStream(path, opts.forDeclaredTypes(), forStream, scan.Config{NoHead: true}); err == nil { // else DeclaredInFiles reports it
@@ -143,12 +142,6 @@ func (o Options) forDeclaredTypes() Options {
 	o.Types = maps.Clone(o.Types)
 	maps.DeleteFunc(o.Types, func(_, name string) bool { return name == "category" })
 	return o
-}
-
-// isPipe reports whether path is a pipe or another special file that cannot be read twice.
-func isPipe(path string) bool {
-	info, err := os.Stat(path)
-	return err == nil && info.Mode().Type()&^fs.ModeDir != 0
 }
 
 // inferKeyType reconstructs the possibly nested type of the top-level field key from its flattened columns. indices

@@ -35,7 +35,7 @@ func List(path string, opts Options) (Listing, error) {
 		l.Version = found.Index.Sum
 	}
 	l.Uncounted = found.Format != nil && found.Format.Uncounted && found.Counts == nil
-	for _, size := range listFiles(found) {
+	for _, size := range found.FileSizes() {
 		l.Files++
 		l.Bytes += size
 	}

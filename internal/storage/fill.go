@@ -8,6 +8,7 @@ import (
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/base/fault"
+	"github.com/shardfeed/shardfeed/internal/files/disk"
 	"github.com/shardfeed/shardfeed/internal/remote/redact"
 	"github.com/shardfeed/shardfeed/internal/value"
 )
@@ -29,7 +30,7 @@ func (t *Table) nestedFillKeys(opts Options) (keys []string) {
 // checkNestedFill warns about keys of opts.Fill and opts.FillText that look like misspelled nested fields. It checks
 // the first rows through a stream, because reading them from the table could download an entire shard.
 func (t *Table) checkNestedFill(path string, opts Options) {
-	if t.nestedFillKeys(opts) == nil || isPipe(path) {
+	if t.nestedFillKeys(opts) == nil || disk.IsPipe(path) {
 		return
 	}
 	whole := t.wholeOptions(opts)

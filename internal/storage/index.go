@@ -2,11 +2,7 @@ package storage
 
 import (
 	"cmp"
-	"context"
-	"errors"
 	"fmt"
-	"slices"
-	"strconv"
 	"strings"
 
 	"github.com/shardfeed/shardfeed/internal/files/cachedir"
@@ -14,12 +10,8 @@ import (
 	"github.com/shardfeed/shardfeed/internal/files/slashpath"
 	"github.com/shardfeed/shardfeed/internal/remote/redact"
 	"github.com/shardfeed/shardfeed/internal/storage/cache/indexing"
-	"github.com/shardfeed/shardfeed/internal/storage/columns/schema"
 	"github.com/shardfeed/shardfeed/internal/storage/discover"
-	"github.com/shardfeed/shardfeed/internal/storage/format/arrow"
-	"github.com/shardfeed/shardfeed/internal/storage/format/ipcfile"
 	"github.com/shardfeed/shardfeed/internal/storage/index/scanlog"
-	"github.com/shardfeed/shardfeed/internal/storage/mapped"
 	"github.com/shardfeed/shardfeed/internal/storage/source"
 )
 
@@ -61,26 +53,8 @@ func WriteIndex(path, file string, opts IndexOptions) (complete bool, err error)
 	defer source.Release(o.Context)
 	if err != nil {
 		return false, err
-	} else if found.Index != nil {
-		return false, fmt.Errorf("shards: %s is already an index; specify the path of the data files instead", job.Path)
-	} else if found.WouldReadAsData(file) {
-		return false, fmt.Errorf("shards: index file %s would be mistaken for a data file of %s; "+
-			"use the extension .index, or a different directory", file, job.Path)
-	} else if slices.ContainsFunc(found.Files, source.File.HasSecret) {
-		o.Warn(job.Path + ": the data URL has a password or query string, which will not be saved in the index; " +
-			"upload the index to the same host as the data, and open it with the same password or query string")
-	}
-	if source.IsRemote(file) && len(found.Files) > 0 && !strings.HasPrefix(found.Files[0].Name, bucketPrefix(file)) {
-		advice := "upload the data next to the index"
-		if source.IsRemote(found.Files[0].Name) { // copying the files changes their ETags
-			advice = "copy the data to that bucket and index the copy"
-		}
-		o.Warn(file + ": an index in object storage can only refer to files in the same bucket; " + advice + ", or open a local copy of the index")
-	}
-	if slices.ContainsFunc(found.Files, func(f source.File) bool { return f.Tag == "" }) {
-		o.Warn(job.Path + ": the index cannot detect file changes that keep the same size, " +
-			"because the server sends no ETag or Last-Modified header; " +
-			"to record checksums, index a local copy of the data and upload that index")
+	} else if err := job.CheckInput(found, o.Warn); err != nil {
+		return false, err
 	}
 	defer source.TrimCache(o.Context, o.CacheSize)
 	defer o.useBucketCopies(path, found, forIndex)()
@@ -92,7 +66,7 @@ func WriteIndex(path, file string, opts IndexOptions) (complete bool, err error)
 	job.Files = found.Files
 	job.Options = retypedCacheOptions(found, o, o.retypeOptionsFor(found))
 	if found.Shards != nil {
-		t, err := configureArrowJob(o.Context, &job, found)
+		t, err := job.UseArrowFiles(o.Context, found)
 		if t != nil {
 			defer t.Close()
 		}
@@ -123,41 +97,4 @@ func prepareUpload(url string, o Options) (dir string, err error) {
 	ctx := source.With(o.Context, "", o.Warn)
 	defer source.Release(ctx)
 	return slashpath.Join(root, "indexing", scanlog.Key(url)), indexing.CheckURL(ctx, url)
-}
-
-// bucketPrefix returns the scheme and bucket of url with a trailing slash, such as "s3://bucket/".
-func bucketPrefix(url string) string { return strings.Join(strings.SplitAfter(url, "/")[:3], "") }
-
-// configureArrowJob sets up job to index local Arrow files with the same order and shard boundaries that Open uses
-// when it memory-maps them. The caller must close any returned table, even on error. While the table is open, an s3fs
-// mount keeps the data that it has fetched.
-func configureArrowJob(ctx context.Context, job *indexing.Job, found *discover.Found) (*mapped.Table, error) {
-	job.Format = arrow.Format
-	if err := errors.Join(found.Manifests.CheckComplete(found.Shards)...); err != nil {
-		return nil, err
-	}
-	t, err := mapped.Open(ctx,
-		mapped.Files{Names: found.Shards, Indexes: found.Manifests, Partial: true},
-		mapped.Options{Selection: schema.Selection{Nulls: true}})
-	if errors.Is(err, ipcfile.ErrEncoding) || errors.Is(err, ErrUnsupported) {
-		return nil, nil
-	} else if err != nil {
-		return nil, err
-	} else if job.Options.ConvertsColumns() { // Open also decodes these files instead of mapping them
-		return t, nil
-	}
-	job.Files, job.Shards = lookUpFiles(found, found.Shards), t.Rows()
-	if found.Counts != nil {
-		job.Options.Counts = job.Shards
-	}
-	for i, name := range found.Shards {
-		if job.Files[i].Name == "" {
-			return t, fmt.Errorf("shards: cannot index hidden file %s; rename the file", name)
-		}
-		if found.Counts != nil {
-			sum, _ := strconv.ParseUint(found.Manifests.ByDir[slashpath.Dir(name)].Find(name).CRC32C, 16, 32) // already validated
-			job.Checksums = append(job.Checksums, uint32(sum))
-		}
-	}
-	return t, nil
 }

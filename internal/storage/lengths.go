@@ -3,11 +3,15 @@ package storage
 import (
 	"context"
 	"fmt"
+	"maps"
 	"math"
 	"slices"
 
+	"github.com/shardfeed/shardfeed/internal/base/fault"
+	"github.com/shardfeed/shardfeed/internal/rows/traits"
 	"github.com/shardfeed/shardfeed/internal/storage/columns/histogram"
 	"github.com/shardfeed/shardfeed/internal/storage/discover"
+	"github.com/shardfeed/shardfeed/internal/storage/mapped"
 )
 
 // LengthsIn returns the lengths of rows first to end-1 in a list column, after truncation to Options.MaxLength
@@ -70,24 +74,6 @@ func (t *Table) StoredLengths(ctx context.Context, column string) (counts func(s
 	}, nil
 }
 
-// histogramLoader reads the stored sequence-length histograms of a table. It returns nil if there are none.
-type histogramLoader func(context.Context) ([]histogram.Shard, error)
-
-// newHistogramLoader returns a function that reads the dataset's sequence-length histograms on demand. openCtx
-// supplies the settings for remote files; its cancellation is ignored.
-func newHistogramLoader(openCtx context.Context, found *discover.Found) histogramLoader {
-	files, index := found.ArrowFiles(), found.Index
-	return func(caller context.Context) ([]histogram.Shard, error) {
-		ctx, cancel := context.WithCancelCause(context.WithoutCancel(openCtx))
-		defer cancel(nil)
-		defer context.AfterFunc(caller, func() { cancel(context.Cause(caller)) })()
-		if index != nil {
-			return index.ReadLengths(ctx)
-		}
-		return discover.Histograms(ctx, files)
-	}
-}
-
 // listColumnIndex returns the index of the named column, or an error if the column is missing or does not contain
 // lists of numbers or booleans.
 func (t *Table) listColumnIndex(name string) (int, error) {
@@ -105,4 +91,40 @@ func (t *Table) listColumnIndex(name string) (int, error) {
 			"tokenize text first", name)
 	}
 	return 0, fmt.Errorf("shards: column %q is missing or does not contain lists of numbers; choose one of %q", name, lists)
+}
+
+// findFixedLists sets Traits.FixedLists, and exempts those lists from truncation. It must run before t is shared.
+func (t *Table) findFixedLists(opts Options) error {
+	if opts.MaxLength == 0 && opts.PadMultiple == 0 {
+		return nil
+	}
+	var loadHistograms discover.HistogramLoader
+	if t.isRemote { // measuring the rows would download a shard
+		loadHistograms = t.loadHistograms
+	}
+	lists, err := mapped.MeasureFirstLists(opts.Context, t.rows, opts.MaxLength > 0 && opts.Whole, opts.sequenceColumns(), loadHistograms)
+	if fault.IsStorageFailure(err) || opts.Context.Err() != nil {
+		return err
+	} else if err != nil {
+		return nil // the rows are corrupt or lost, which is reported or skipped when they are read
+	}
+	t.traits.FixedLists = lists.Fixed(opts.sequenceColumns())
+	for _, name := range t.traits.SparedLists(opts.MaxLength) {
+		opts.exemptions.Add(name)
+		t.traits.Corrections = append(slices.Clip(t.traits.Corrections), traits.SparedListCorrection(name))
+	}
+	return nil
+}
+
+// sequenceColumns returns the columns that the options declare to be of variable length.
+func (o Options) sequenceColumns() []string {
+	return slices.AppendSeq(slices.Clone(o.Lists), maps.Keys(o.Pad))
+}
+
+// lengthLimit returns the length to which the lists of a column are truncated.
+func (t *Table) lengthLimit(column string) int {
+	if t.maxLength == 0 || t.traits.SparesList(column, t.maxLength) {
+		return math.MaxInt
+	}
+	return t.maxLength
 }

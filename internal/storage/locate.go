@@ -1,15 +1,6 @@
 package storage
 
-import (
-	"fmt"
-	"sync"
-
-	"github.com/shardfeed/shardfeed/internal/storage/cache"
-	"github.com/shardfeed/shardfeed/internal/storage/mapped"
-)
-
-// locator implements Table.Locate. row must be in range.
-type locator func(row int) (file string, rowThere int, err error)
+import "fmt"
 
 // Locate returns the file that contains a row, and the zero-based position of the row in that file. Skipped bad rows
 // count toward the position. In a directory of images or other media, each row has its own file, so the position is 0.
@@ -32,23 +23,4 @@ func (t *Table) Locate(row int) (file string, rowThere int, err error) {
 // the stream must already have read past the row.
 func (s *Stream) Locate(name string, row int) (file string, rowThere int) {
 	return s.inner.Locate(name, row)
-}
-
-// newLocator returns a function that maps a row index to its file and its position in that file. All setup is
-// deferred until the function is first called.
-func newLocator(rows mapped.Reader) locator {
-	if l := cache.NewLocator(rows); l != nil {
-		return l.Locate
-	}
-	shards := sync.OnceValue(func() *mapped.Subtables { return mapped.NewSubtables(rows.Rows()) })
-	var names sync.Map // caches the file name of each shard, because Reader.File slows down with many shards
-	return func(row int) (string, int, error) {
-		i := shards().At(row)
-		name, ok := names.Load(i)
-		if !ok {
-			name = rows.File(row)
-			names.Store(i, name)
-		}
-		return name.(string), row - shards().All[i].First, nil
-	}
 }

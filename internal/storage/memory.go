@@ -9,6 +9,7 @@ import (
 	"github.com/shardfeed/shardfeed/internal/rows/traits"
 	"github.com/shardfeed/shardfeed/internal/storage/cache"
 	"github.com/shardfeed/shardfeed/internal/storage/columns/histogram"
+	"github.com/shardfeed/shardfeed/internal/storage/discover"
 	"github.com/shardfeed/shardfeed/internal/storage/format"
 	"github.com/shardfeed/shardfeed/internal/storage/mapped"
 )
@@ -36,10 +37,10 @@ func OpenPart(part format.Part, opts Options) (*Table, error) {
 	t := &Table{
 		traits:         opts.buildTraits("arrow", types, traits.Traits{}),
 		unpin:          func() {},
-		findLoss:       (*Table).detectLostFile,
+		findLoss:       cache.WrapIfLost,
 		origin:         func() Origin { return Origin{Options: opts.describe()} },
-		locate:         newLocator(rows),
-		files:          relativeFiles(0, "", nil),
+		locate:         cache.NewLocator(rows),
+		files:          new(discover.Found).FileSizes(),
 		maxLength:      opts.MaxLength,
 		loadHistograms: func(context.Context) ([]histogram.Shard, error) { return nil, nil },
 	}

@@ -22,21 +22,6 @@ import (
 // This file handles the indexes of v0.12.0 and earlier, and recognizes datasets that those releases read differently.
 // See format.NoteCorrection.
 
-// noteChangedCodes records a correction if the dataset at path, whose columns v0.12.0 coded on its own, gets other codes
-// from inherited.
-func noteChangedCodes(path string, found *discover.Found, inherited map[string][]string, columns []string, opts Options) {
-	open := opts.forPreview(found).withDefaults()
-	open.Columns = columns
-	own, _ := readCategories(path, found, open, opts) // opening the dataset itself reports the error
-	for column, names := range own {
-		training := inherited[column]
-		if n := min(len(names), len(training)); !slices.Equal(names[:n], training[:n]) {
-			format.NoteCorrection(opts.Context, "the categories now have the codes of the training split")
-			return
-		}
-	}
-}
-
 // noteFirstBlockCorrections decodes the first block of the indexed files, and records its corrections. Other blocks are
 // decoded on demand, which is too late to reject a saved position. Invalid data is reported when its rows are read.
 func noteFirstBlockCorrections(ctx context.Context, path string, x *index.Index, o cache.Options) error {

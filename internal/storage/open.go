@@ -36,9 +36,11 @@ func Open(path string, opts Options) (*Table, error) {
 		source.Release(opts.Context)
 	}
 	hasUnknownTime := false
-	var opened *openedFiles
+	var opened *source.OpenedFiles
 	if err == nil {
-		opened, opts.Context = recordOpenedFiles(opts.Context, found)
+		if found.Index == nil { // an index verifies its files itself
+			opened, opts.Context = source.RecordOpened(opts.Context, found.Files)
+		}
 		hasUnknownTime, leaveRun = opts.joinRunIfModTimeUnknown(path, found)
 		releaseCopies = opts.useBucketCopies(path, found, forTable)
 		rows, err = openReader(path, found, &opts)
@@ -51,32 +53,33 @@ func Open(path string, opts Options) (*Table, error) {
 	t := &Table{unpin: unpin, snapshot: found.Snapshot}
 	t.version, t.maxLength = computeVersion(rows, found.Files, opts), opts.MaxLength
 	t.origin, t.opened = lazyOrigin(found, opts), opened
-	t.findLoss = (*Table).detectLostFile
-	t.locate = newLocator(rows)
-	t.files = listFiles(found)
+	t.findLoss = cache.WrapIfLost
+	t.locate = cache.NewLocator(rows)
+	t.files = found.FileSizes()
 	t.explicitFormat = explicitFormat(found, opts)
 	if lazy, ok := lazyReader(rows); ok {
 		t.footprint = lazy
 	}
 	if slices.ContainsFunc(rows.Columns(), schema.Column.Ragged) { // only if needed, because the loader retains the file list
-		t.loadHistograms = newHistogramLoader(opts.Context, found)
+		t.loadHistograms = found.HistogramLoader(opts.Context)
 	}
-	t.isRemote = isRemote(found)
+	t.isRemote = found.IsRemote()
 	t.categories = cache.Categories(rows)
 	t.setRows(rows)
 	t.setTraits(path, found, given)
-	if err := t.checkMatrix(path, opts); err != nil {
+	matrix := opts.readOptions().CatchAllMatrix()
+	if err := opts.inherited.matrix.Check(path, matrix, t.traits.Members[matrix], opts.Warn); err != nil {
 		return nil, errors.Join(err, t.Close())
 	}
 	types, _ := cache.TypesOf(rows)
 	if err := opts.checkDeclaredTypes(path, t, types); err != nil {
 		return nil, errors.Join(err, t.Close())
 	}
-	t.version += t.matrixVersionSuffix(types, opts)
+	t.version += opts.inherited.matrix.VersionSuffix(t.traits.Members[matrix], types)
 	t.checkNestedFill(path, given.withDefaults())
 	t.traits.HasUnknownTime = hasUnknownTime
 	t.traits.Corrections = opts.corrections()
-	t.traits.Files = newFingerprintListing(opts.Context, found)
+	t.traits.Files = found.FingerprintListing(opts.Context)
 	if err := t.findFixedLists(opts); err != nil {
 		return nil, errors.Join(err, t.Close())
 	}
@@ -87,11 +90,6 @@ func Open(path string, opts Options) (*Table, error) {
 		t.openWhole = func() (*Table, error) { return Open(path, t.wholeOptions(given)) }
 	}
 	return t, nil
-}
-
-// isRemote reports whether the dataset's files have to be downloaded.
-func isRemote(found *discover.Found) bool {
-	return len(found.Files) > 0 && source.IsRemote(found.Files[0].Name) || found.Index != nil && source.IsRemote(found.Index.Located.Dir())
 }
 
 // findFiles discovers the data files at path for opening as a Table. It also fills in the defaults of opts.
@@ -193,7 +191,7 @@ func mapOrDecode(path string, found *discover.Found, opts Options) (mapped.Reade
 	if err := errors.Join(found.Manifests.CheckComplete(names)...); err != nil {
 		return nil, err
 	}
-	lost := lostShards(found)
+	lost := found.LostShards()
 	present := slices.DeleteFunc(slices.Clone(names), func(name string) bool { _, ok := lost[name]; return ok })
 	local := mapped.Files{Names: present, Indexes: found.Manifests, Partial: true}
 	if opts.Whole {
@@ -205,11 +203,11 @@ func mapOrDecode(path string, found *discover.Found, opts Options) (mapped.Reade
 	t, err := mapped.Open(opts.Context, local, opts.readOptions())
 	if err == nil {
 		t.AllowCopy(opts.Context, cachedir.Rows{Cache: opts.Cache, Limit: opts.CacheSize, Source: cachedir.Absolute(path)})
-		rows, err := addDecodedColumns(t, path, lookUpFiles(found, present), opts)
+		rows, err := addDecodedColumns(t, path, found.LookUp(present), opts)
 		if err != nil || len(lost) == 0 {
 			return rows, err
 		}
-		return newSparseReader(rows, names, lost), nil
+		return cache.WithLostShards(rows, names, lost), nil
 	}
 	if !errors.Is(err, ipcfile.ErrEncoding) || opts.Checksums {
 		return nil, err
@@ -247,20 +245,6 @@ func addDecodedColumns(t *mapped.Table, path string, files []source.File, opts O
 		return nil, errors.Join(err, joined.Close())
 	}
 	return joined, nil
-}
-
-// lookUpFiles returns the entry of found.Files for each of the given names, in the same order. An unknown name yields
-// a zero File.
-func lookUpFiles(found *discover.Found, names []string) []source.File {
-	byName := map[string]source.File{}
-	for _, f := range found.Files {
-		byName[f.Name] = f
-	}
-	files := make([]source.File, len(names))
-	for i, name := range names {
-		files[i] = byName[name]
-	}
-	return files
 }
 
 // lazyReader returns the *cache.Lazy that underlies rows. ok is false if no columns are decoded on demand.

@@ -160,7 +160,7 @@ func (o Options) readOptions() mapped.Options {
 	hashes, _ := o.splitTypes()
 	var arrangeMatrix func([]string)
 	if o.inherited.matrix != nil {
-		arrangeMatrix = o.inherited.matrix.arrange
+		arrangeMatrix = o.inherited.matrix.Arrange
 	}
 	return mapped.Options{
 		Selection: schema.Selection{
@@ -196,6 +196,10 @@ func (o Options) readOptions() mapped.Options {
 // cacheOptions returns the subset of o that controls how files are decoded into the cache.
 func (o Options) cacheOptions() cache.Options {
 	hashes, types := o.splitTypes()
+	var widenings format.Widenings
+	if o.inherited.types != nil {
+		widenings = o.inherited.types.Widenings
+	}
 	return cache.Options{
 		Dir:  o.Cache,
 		Size: o.CacheSize,
@@ -209,7 +213,7 @@ func (o Options) cacheOptions() cache.Options {
 			Types:     types,
 			Hashes:    hashes,
 			Units:     o.timeUnits(),
-			Widenings: o.inherited.widenings,
+			Widenings: widenings,
 			CSV:       o.CSV,
 			Field:     o.Field,
 			Orient:    o.Orient,

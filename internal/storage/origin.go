@@ -2,12 +2,10 @@ package storage
 
 import (
 	"context"
-	"maps"
 	"os"
 	"reflect"
 	"slices"
 	"strings"
-	"sync"
 
 	"github.com/shardfeed/shardfeed/internal/encoding/stabletext"
 	"github.com/shardfeed/shardfeed/internal/files/disk"
@@ -73,7 +71,7 @@ func lazyOrigin(found *discover.Found, opts Options) func() Origin {
 	dir, _ := os.Getwd() // if this fails, no relative path could have been opened
 	return func() Origin {
 		o := Origin{Options: options}
-		for _, f := range slices.Concat(set.Files, findSidecars(opts.Context, kind, set)) {
+		for _, f := range slices.Concat(set.Files, format.FindSidecars(opts.Context, kind, set)) {
 			file := OriginFile{Name: f.Below(), Size: f.Size}
 			if source.IsRemote(f.Name) || f.Absent() {
 				file.Version = f.Version()
@@ -84,31 +82,6 @@ func lazyOrigin(found *discover.Found, opts Options) func() Origin {
 		}
 		return o
 	}
-}
-
-// findSidecars returns the auxiliary files, such as label files, that format f reads in addition to the data files in
-// set.
-func findSidecars(ctx context.Context, f *format.Format, set format.Set) (files []source.File) {
-	if f == nil || !f.ReadsSiblings {
-		return nil
-	}
-	var mu sync.Mutex
-	byName := map[string]source.File{}
-	ctx = source.WatchSiblings(format.WithWarn(ctx, func(string) {}), func(file source.File) {
-		mu.Lock()
-		defer mu.Unlock()
-		byName[file.Name] = file
-	})
-	_, _, _ = f.Groups(ctx, set) // errors are reported when the rows are read
-	for _, file := range set.Files {
-		delete(byName, file.Name)
-	}
-	for _, name := range slices.Sorted(maps.Keys(byName)) {
-		file := byName[name]
-		file.Root = file.Name
-		files = append(files, file)
-	}
-	return files
 }
 
 // describe formats the nonzero options that affect the rows, as space-separated Name=value pairs. Fields added to
@@ -137,4 +110,14 @@ func (o Options) describe() string {
 		}
 	}
 	return strings.Join(set, " ")
+}
+
+// CheckUnchanged returns an error if one of the local files of [Table.Origin] was written or replaced after the table
+// was opened. It compares sizes and timestamps, so a change of permissions may count too. It ignores files that are
+// missing or inaccessible.
+func (t *Table) CheckUnchanged(ctx context.Context) error {
+	if t.opened == nil {
+		return nil
+	}
+	return t.opened.CheckUnchanged(ctx)
 }

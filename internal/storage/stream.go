@@ -9,6 +9,7 @@ import (
 	"github.com/shardfeed/shardfeed/internal/base/fault"
 	"github.com/shardfeed/shardfeed/internal/remote/redact"
 	"github.com/shardfeed/shardfeed/internal/rows/traits"
+	"github.com/shardfeed/shardfeed/internal/storage/cache"
 	"github.com/shardfeed/shardfeed/internal/storage/columns/histogram"
 	"github.com/shardfeed/shardfeed/internal/storage/discover"
 	"github.com/shardfeed/shardfeed/internal/storage/format/all"
@@ -90,26 +91,27 @@ func newStream(path string, opts Options, mode openMode, cfg scan.Config) (_ *St
 	s.template = Table{
 		traits:         opts.buildTraits(sourceFormatName(found), s.inner.Types(), traits.Traits{}),
 		unpin:          func() {},
-		findLoss:       (*Table).detectLostFile,
-		isRemote:       isRemote(found),
+		findLoss:       cache.WrapIfLost,
+		isRemote:       found.IsRemote(),
 		origin:         lazyOrigin(found, opts),
-		files:          listFiles(found),
+		files:          found.FileSizes(),
 		explicitFormat: explicitFormat(found, opts),
 		snapshot:       found.Snapshot,
 		maxLength:      opts.MaxLength,
 		loadHistograms: func(context.Context) ([]histogram.Shard, error) { return nil, nil },
 		categories:     s.inner.Categories(),
 	}
-	s.template.traits.Files = newFingerprintListing(opts.Context, found)
+	s.template.traits.Files = found.FingerprintListing(opts.Context)
 	s.template.traits.Corrections = opts.corrections()
 	s.byClass = s.inner.Format.Folder && len(found.Classes) > 1
 	if s.inner.Head != nil {
 		s.template.setColumnTraits(s.inner.Head)
 		if s.inner.Format.JSON != nil {
-			s.template.traits.Moves = columnPermutation(s.inner.Head.Columns(), s.inner.Types(), opts)
+			s.template.traits.Moves = scan.ColumnPermutation(s.inner.Head.Columns(), s.inner.Types(), opts.readOptions().Selection)
 		}
 		s.head = s.newWindowTable(s.inner.Head)
-		if err := s.head.checkMatrix(path, opts); err != nil {
+		matrix := opts.readOptions().CatchAllMatrix()
+		if err := opts.inherited.matrix.Check(path, matrix, s.head.traits.Members[matrix], opts.Warn); err != nil {
 			return nil, errors.Join(err, s.Close())
 		}
 		if sourceFormatName(found) != "jsonl" { // the later rows of a JSON column may have the declared type
@@ -121,7 +123,7 @@ func newStream(path string, opts Options, mode openMode, cfg scan.Config) (_ *St
 			return nil, errors.Join(err, s.Close())
 		}
 		s.template.traits.FixedLists, s.template.traits.Corrections = s.head.traits.FixedLists, s.head.traits.Corrections
-		s.head.version += s.head.matrixVersionSuffix(s.inner.Types(), opts)
+		s.head.version += opts.inherited.matrix.VersionSuffix(s.head.traits.Members[matrix], s.inner.Types())
 		s.head.warnUnknownFillKeys(path, opts)
 	}
 	return s, nil
@@ -134,7 +136,7 @@ func openScanStream(path string, found *discover.Found, opts Options, cfg scan.C
 	cfg.Format = found.Format
 	cfg.Files = found.Files
 	cfg.Index = found.Index
-	cfg.Names = listFiles(found)
+	cfg.Names = found.FileSizes()
 	_, cfg.Declared = opts.splitTypes()
 	cfg.Lost = found.Lost
 	switch {
@@ -150,7 +152,7 @@ func openScanStream(path string, found *discover.Found, opts Options, cfg scan.C
 		}
 		cfg.Format = arrow.Format
 		cfg.Files = sortFilesLike(found.Shards, found.Files)
-		cfg.Names = listFiles(&discover.Found{Files: cfg.Files})
+		cfg.Names = (&discover.Found{Files: cfg.Files}).FileSizes()
 		fallthrough
 	default:
 		cfg.Options = retypedCacheOptions(found, opts, opts.retypeOptions())

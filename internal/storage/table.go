@@ -18,8 +18,10 @@ import (
 	"github.com/shardfeed/shardfeed/internal/footprint"
 	"github.com/shardfeed/shardfeed/internal/rows/traits"
 	"github.com/shardfeed/shardfeed/internal/storage/cache"
+	"github.com/shardfeed/shardfeed/internal/storage/discover"
 	"github.com/shardfeed/shardfeed/internal/storage/format/ipcfile"
 	"github.com/shardfeed/shardfeed/internal/storage/mapped"
+	"github.com/shardfeed/shardfeed/internal/storage/source"
 )
 
 // ErrUnsupported is wrapped by errors about valid Arrow files that this package
@@ -48,18 +50,18 @@ type Table struct {
 
 	// These fields are set when the table is opened. If the methods of Table referred to the implementations
 	// directly, programs that open no files would link the object store clients.
-	findLoss  func(t *Table, ctx context.Context, row int, err error) error // always detectLostFile
-	footprint footprint.Table                                               // may be nil
+	findLoss  func(ctx context.Context, r mapped.Reader, row int, err error) error // always cache.WrapIfLost
+	footprint footprint.Table                                                      // may be nil
 
 	version        string
 	origin         func() Origin
-	opened         *openedFiles // nil if the table has no files
-	locate         locator      // nil for the rows of a stream
+	opened         *source.OpenedFiles // nil if the table has no files
+	locate         cache.LocateFunc    // nil for the rows of a stream
 	files          iter.Seq2[string, int64]
 	snapshot       []byte
 	explicitFormat string // see ExplicitFormat
 	maxLength      int
-	loadHistograms histogramLoader
+	loadHistograms discover.HistogramLoader
 	categories     map[string][]string
 }
 

@@ -3,18 +3,17 @@ package storage
 import (
 	"fmt"
 	"maps"
-	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
 
 	"github.com/shardfeed/shardfeed/internal/base/fault"
-	"github.com/shardfeed/shardfeed/internal/base/lazy"
+	"github.com/shardfeed/shardfeed/internal/files/disk"
 	"github.com/shardfeed/shardfeed/internal/rows/traits"
 	"github.com/shardfeed/shardfeed/internal/storage/cache"
 	"github.com/shardfeed/shardfeed/internal/storage/discover"
 	"github.com/shardfeed/shardfeed/internal/storage/format"
-	"github.com/shardfeed/shardfeed/internal/storage/index/manifest"
+	"github.com/shardfeed/shardfeed/internal/storage/mapped"
 	"github.com/shardfeed/shardfeed/internal/value/coltype"
 )
 
@@ -42,25 +41,10 @@ func sourceFormatName(found *discover.Found) string {
 	} else if found.Format != nil {
 		name = found.Format.Name
 	}
-	if scanFormats[name] == traits.Binary && isWrittenByShardfeed(found) {
+	if scanFormats[name] == traits.Binary && found.IsWrittenByShardfeed() {
 		return ""
 	}
 	return name
-}
-
-// shardNamePattern matches the names of the shard files that shardfeed writes or uploads.
-var shardNamePattern = lazy.Regexp(`^part-\d{5,}(-\d{6,}-` + manifest.TokenPattern + `)?\.arrow$`)
-
-// isWrittenByShardfeed reports whether the dataset's Arrow files were written by shardfeed. The files contain no
-// marker, so it looks for an index.json. It also checks the first file's name, because opening through an index file
-// or glob pattern bypasses index.json.
-func isWrittenByShardfeed(found *discover.Found) bool {
-	for _, index := range found.Manifests.ByDir {
-		if index != nil {
-			return true
-		}
-	}
-	return shardNamePattern().MatchString(filepath.Base(firstFileName(found)))
 }
 
 // buildTraits returns the batch metadata for a dataset in the named format. types describes the decoded columns, and
@@ -85,10 +69,7 @@ func (o Options) buildTraits(formatName string, types []format.Column, mappedTra
 
 // setTraits initializes t.traits, the metadata attached to every batch, for a table opened from files.
 func (t *Table) setTraits(path string, found *discover.Found, opts Options) {
-	rows := t.rows
-	if g, ok := rows.(*sparseReader); ok {
-		rows = g.Reader
-	}
+	rows := cache.PresentShards(t.rows)
 	types, mappedTraits := cache.TypesOf(rows)
 	t.traits = opts.buildTraits(sourceFormatName(found), types, mappedTraits)
 	t.setColumnTraits(rows)
@@ -104,7 +85,7 @@ func (t *Table) setTraits(path string, found *discover.Found, opts Options) {
 // for each column is computed on first use and cached.
 func newHasTextFunc(path string, opts Options) func(string) bool {
 	hasText := func(column string) bool {
-		if isPipe(path) {
+		if disk.IsPipe(path) {
 			return false
 		}
 		stream, err := OpenStream(path, Options{
@@ -142,5 +123,18 @@ func newHasKeyFunc(path string, opts Options) func(string) bool {
 	keys := sync.OnceValue(func() []coltype.Type { return DeclaredInFiles(path, opts) })
 	return func(name string) bool {
 		return slices.ContainsFunc(keys(), func(key coltype.Type) bool { return strings.EqualFold(key.Name, name) })
+	}
+}
+
+// setColumnTraits records in t.traits which columns make up each matrix, and which columns contain booleans.
+func (t *Table) setColumnTraits(rows mapped.Reader) {
+	t.traits.Members = map[string][]string{}
+	for _, c := range rows.Columns() {
+		if c.Members != nil {
+			t.traits.Members[c.Name] = c.Members
+		}
+		if c.Kind == "bool" || c.HasBoolMember {
+			t.traits.Booleans = append(t.traits.Booleans, c.Name)
+		}
 	}
 }

@@ -26,7 +26,7 @@ func openReader(path string, found *discover.Found, opts *Options) (mapped.Reade
 		return nil, err
 	}
 	types, _ := cache.TypesOf(rows) // they may differ from the types of the first rows
-	hasChanged, err := opts.widenTypes(types, forTable)
+	hasChanged, err := opts.inherited.types.Widen(opts.Context, types)
 	if err == nil && !hasChanged {
 		return rows, nil
 	} else if err = errors.Join(err, rows.Close()); err != nil {

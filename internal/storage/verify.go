@@ -77,7 +77,7 @@ func Verify(path string, opts Options, decode func(image []byte) error, report f
 			format.WarnMismatch(ctx, redact.Path(path), "the row counts in the dataset's shard list",
 				fmt.Sprintf("found %d rows instead of %d", v.Rows, listed))
 		}
-		if _, err := newHistogramLoader(ctx, found)(ctx); err != nil {
+		if _, err := found.HistogramLoader(ctx)(ctx); err != nil {
 			v.Files, v.Bad = v.Files+1, v.Bad+1
 			report(newArrowProblem(path, err))
 		}

@@ -37,8 +37,8 @@ func (s *scan) layout() *layout {
 	return l
 }
 
-// Locator maps the rows of a cached dataset back to their source files.
-type Locator struct {
+// locator maps the rows of a cached dataset back to their source files.
+type locator struct {
 	dataset *dataset
 	layout  *layout
 	parts   func() *mapped.Subtables // returns the row range of each part in layout
@@ -64,22 +64,39 @@ func (r *lazyValue[T]) get(compute func() (T, error)) (_ T, err error) {
 	return r.value, err
 }
 
-// NewLocator returns a Locator for r, or nil if r reads Arrow files directly, without the cache.
-func NewLocator(r mapped.Reader) *Locator {
+// LocateFunc implements storage.Table.Locate. row must be in range.
+type LocateFunc func(row int) (file string, rowInFile int, err error)
+
+// NewLocator returns the LocateFunc for r. All setup is deferred until the function is first called.
+func NewLocator(r mapped.Reader) LocateFunc {
 	d := datasetOf(r)
 	if d == nil {
-		return nil
+		return newShardLocator(r)
 	}
-	l := &Locator{dataset: d, layout: d.meta.Layout}
+	l := &locator{dataset: d, layout: d.meta.Layout}
 	if d.index != nil {
 		l.layout = &layout{Groups: d.view.Parts.Groups, Rows: d.view.Parts.Rows}
 	}
 	l.parts = sync.OnceValue(func() *mapped.Subtables { return mapped.NewSubtables(l.layout.Rows) })
-	return l
+	return l.locate
 }
 
-// Locate implements storage.Table.Locate. row must be in range.
-func (l *Locator) Locate(row int) (file string, rowInFile int, err error) {
+// newShardLocator is NewLocator for Arrow files that are read in place.
+func newShardLocator(r mapped.Reader) LocateFunc {
+	shards := sync.OnceValue(func() *mapped.Subtables { return mapped.NewSubtables(r.Rows()) })
+	var names sync.Map // caches the file name of each shard, because Reader.File slows down with many shards
+	return func(row int) (string, int, error) {
+		i := shards().At(row)
+		name, ok := names.Load(i)
+		if !ok {
+			name = r.File(row)
+			names.Store(i, name)
+		}
+		return name.(string), row - shards().All[i].First, nil
+	}
+}
+
+func (l *locator) locate(row int) (file string, rowInFile int, err error) {
 	parts := l.parts()
 	part := parts.At(row)
 	if l.dataset.meta.Groups.All {
@@ -101,7 +118,7 @@ func (l *Locator) Locate(row int) (file string, rowInFile int, err error) {
 
 // locateInPart returns the source file and the row number in that file for a row of the given part. It is used when
 // all files form one group, so that the group index does not identify the file.
-func (l *Locator) locateInPart(part, row int) (string, int, error) {
+func (l *locator) locateInPart(part, row int) (string, int, error) {
 	d := l.dataset
 	parts, err := l.openParts.get(func() ([]format.Part, error) {
 		return d.partsBetween(d.ctx, partAddress{}, partAddress{Nth: len(l.layout.Rows) - 1})
@@ -113,7 +130,7 @@ func (l *Locator) locateInPart(part, row int) (string, int, error) {
 	return file, rowInFile, nil
 }
 
-func (l *Locator) mayHaveBadRows(group int) bool {
+func (l *locator) mayHaveBadRows(group int) bool {
 	if l.dataset.index != nil { // an index does not record which files have bad rows
 		return l.dataset.skipsBadRows()
 	}

@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io/fs"
+	"os"
 	"slices"
 	"strings"
 
@@ -36,6 +38,10 @@ func isLost(err error) bool {
 // WrapIfLost wraps err, an error from reading row, in a *LostError if the row's source file is confirmed to be
 // missing.
 func WrapIfLost(ctx context.Context, r mapped.Reader, row int, err error) error {
+	switch r.(type) {
+	case *mapped.Table, *mapped.Joined, *sparseReader:
+		return wrapIfShardLost(ctx, r, row, err)
+	}
 	d := datasetOf(r)
 	if d == nil {
 		return err
@@ -119,4 +125,22 @@ func (d *dataset) findFileGroup(ctx context.Context, chunk chunkInfo, f source.F
 		return chunk.First.Group, fileIndex
 	}
 	return -1, fileIndex
+}
+
+// wrapIfShardLost is WrapIfLost for files that are read in place. Deleting a memory-mapped file causes errors only if
+// the file must be mapped again, or is on a network file system.
+func wrapIfShardLost(ctx context.Context, r mapped.Reader, row int, err error) error {
+	name := r.File(row)
+	if _, missing := os.Stat(name); !errors.Is(missing, fs.ErrNotExist) { // in doubt, err is reported
+		return err
+	}
+	shards := mapped.NewSubtables(r.Rows())
+	var witnesses []source.File
+	for _, i := range source.FilesToProbe(shards.At(row), len(shards.All)) {
+		witnesses = append(witnesses, source.File{Name: r.File(shards.All[i].First)})
+	}
+	if source.ConfirmLost(ctx, source.File{Name: name}, witnesses) != nil { // likewise
+		return err
+	}
+	return &LostError{File: name, First: shards.ForRow(row).First, End: shards.ForRow(row).End, Err: err}
 }

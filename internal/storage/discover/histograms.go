@@ -119,3 +119,21 @@ func readSiblingFile(ctx context.Context, sibling source.File, name string) (pat
 	})
 	return f.Name, data, err
 }
+
+// HistogramLoader reads the stored sequence-length histograms of a table. It returns nil if there are none.
+type HistogramLoader func(context.Context) ([]histogram.Shard, error)
+
+// HistogramLoader returns a function that reads the dataset's sequence-length histograms on demand. openCtx
+// supplies the settings for remote files; its cancellation is ignored.
+func (d *Found) HistogramLoader(openCtx context.Context) HistogramLoader {
+	files, index := d.ArrowFiles(), d.Index
+	return func(caller context.Context) ([]histogram.Shard, error) {
+		ctx, cancel := context.WithCancelCause(context.WithoutCancel(openCtx))
+		defer cancel(nil)
+		defer context.AfterFunc(caller, func() { cancel(context.Cause(caller)) })()
+		if index != nil {
+			return index.ReadLengths(ctx)
+		}
+		return Histograms(ctx, files)
+	}
+}

@@ -30,7 +30,7 @@ var errStreamChanged = fault.MarkUnreadable(errors.New("restore the original fil
 // snapshot records the files found at a path, so that a later search can select the same files. It stores hashes
 // instead of names, because a dataset may have millions of files.
 type snapshot struct {
-	fingerprint
+	selectionHashes
 	// entries contains 8 bytes per listed file: a 48-bit hash of the name and, in the low 16 bits, a hash of the size
 	// and version. The low bits are used only to identify a changed file in error messages.
 	entries     []byte
@@ -44,8 +44,8 @@ type snapshot struct {
 	declaredTypes map[string]string
 }
 
-// fingerprint contains the hashes used to detect whether a dataset's selected files have changed.
-type fingerprint struct {
+// selectionHashes contains the hashes used to detect whether a dataset's selected files have changed.
+type selectionHashes struct {
 	Choice uint64 // hash of the options that select files; see hashSelection
 	Files  uint64 // hash of the file names and sizes, and the versions of remote files
 	Times  uint64 // hash of the modification times of local files
@@ -109,7 +109,7 @@ func parseSnapshot(data []byte) (s snapshot, err error) {
 	if err != nil || declared != nil && json.Unmarshal(declared, &s.declaredTypes) != nil {
 		return s, corruptSnapshotError()
 	}
-	n, err := binary.Decode(data, binary.LittleEndian, &s.fingerprint)
+	n, err := binary.Decode(data, binary.LittleEndian, &s.selectionHashes)
 	if err != nil || (len(data)-n)%entrySize != 0 {
 		return s, corruptSnapshotError()
 	}
@@ -125,7 +125,7 @@ func (s snapshot) encode() []byte {
 		declared, _ := json.Marshal(s.declaredTypes) // cannot fail for strings
 		data = appendSection(data, declaredTag, declared)
 	}
-	data, _ = binary.Append(data, binary.LittleEndian, s.fingerprint) // cannot fail: all fields have a fixed size
+	data, _ = binary.Append(data, binary.LittleEndian, s.selectionHashes) // cannot fail: all fields have a fixed size
 	return append(data, s.entries...)
 }
 
@@ -256,7 +256,7 @@ func (r *snapshotRecorder) recordResult(d *Found, opts Options) error {
 	if r.previous != nil && r.previous.Choice == hashSelection(opts) {
 		d.Required = r.previous.required
 	}
-	current := snapshot{fingerprint: r.computeFingerprint(read, opts), entries: r.entries, outdated: r.outdated, required: d.Required}
+	current := snapshot{selectionHashes: r.computeFingerprint(read, opts), entries: r.entries, outdated: r.outdated, required: d.Required}
 	current.declaredTypes = r.declaredTypes
 	if r.isStream {
 		current.streamFiles = r.encodeStreamFiles(d)
@@ -290,7 +290,7 @@ func (r *snapshotRecorder) recordResult(d *Found, opts Options) error {
 	return nil
 }
 
-func (r *snapshotRecorder) computeFingerprint(selected []source.File, opts Options) fingerprint {
+func (r *snapshotRecorder) computeFingerprint(selected []source.File, opts Options) selectionHashes {
 	files, times := xxh3.New(), xxh3.New()
 	var record []byte
 	for i := range selected {
@@ -305,7 +305,7 @@ func (r *snapshotRecorder) computeFingerprint(selected []source.File, opts Optio
 		}
 	}
 	host, _ := os.Hostname() // on failure, all hosts are treated as the same
-	return fingerprint{
+	return selectionHashes{
 		Choice: hashSelection(opts),
 		Files:  files.Sum64(),
 		Times:  times.Sum64(),

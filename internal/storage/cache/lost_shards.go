@@ -1,4 +1,4 @@
-package storage
+package cache
 
 import (
 	"context"
@@ -9,8 +9,6 @@ import (
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/rows/partial"
-	"github.com/shardfeed/shardfeed/internal/storage/cache"
-	"github.com/shardfeed/shardfeed/internal/storage/discover"
 	"github.com/shardfeed/shardfeed/internal/storage/format/ipcfile"
 	"github.com/shardfeed/shardfeed/internal/storage/mapped"
 )
@@ -26,21 +24,9 @@ type sparseReader struct {
 	firstRows []int // the index in Reader of each shard's first row, or -1 if the shard is missing
 }
 
-// lostShards returns the row count of each missing shard, keyed by file name.
-func lostShards(found *discover.Found) map[string]int {
-	lost := map[string]int{}
-	for _, f := range found.Files {
-		if f.Absent() {
-			index, _ := found.Manifests.ForFile(f.Name) // the manifest was already read successfully
-			lost[f.Name] = index.Find(f.Name).Rows
-		}
-	}
-	return lost
-}
-
-// newSparseReader returns a reader for the shard files in names. present reads the shards that exist, and lost maps
+// WithLostShards returns a reader for the shard files in names. present reads the shards that exist, and lost maps
 // the name of each missing shard to its row count.
-func newSparseReader(present mapped.Reader, names []string, lost map[string]int) *sparseReader {
+func WithLostShards(present mapped.Reader, names []string, lost map[string]int) mapped.Reader {
 	g := &sparseReader{Reader: present, names: names}
 	sizes, first := present.Rows(), 0
 	for _, name := range names {
@@ -68,7 +54,7 @@ func (g *sparseReader) innerRow(row int) (int, error) {
 	shard := g.shards.All[i]
 	if g.firstRows[i] < 0 {
 		err := fmt.Errorf("shards: %s: %w", g.names[i], fs.ErrNotExist)
-		return 0, &cache.LostError{File: g.names[i], First: shard.First, End: shard.End, Err: err}
+		return 0, &LostError{File: g.names[i], First: shard.First, End: shard.End, Err: err}
 	}
 	return g.firstRows[i] + row - shard.First, nil
 }
@@ -167,4 +153,12 @@ func (g *sparseReader) checkRange(first, end int) error {
 		}
 	}
 	return nil
+}
+
+// PresentShards returns the reader that was passed to WithLostShards, or else r itself.
+func PresentShards(r mapped.Reader) mapped.Reader {
+	if g, ok := r.(*sparseReader); ok {
+		return g.Reader
+	}
+	return r
 }

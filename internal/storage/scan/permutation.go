@@ -1,4 +1,4 @@
-package storage
+package scan
 
 import (
 	"cmp"
@@ -10,9 +10,9 @@ import (
 	"github.com/shardfeed/shardfeed/internal/storage/format"
 )
 
-// columnPermutation returns the mapping from the batch column order, given by columns, back to the hash
+// ColumnPermutation returns the mapping from the batch column order, given by columns, back to the hash
 // order, given by types. It returns nil if the two orders are the same.
-func columnPermutation(columns []schema.Column, types []format.Column, opts Options) *traits.Moves {
+func ColumnPermutation(columns []schema.Column, types []format.Column, opts schema.Selection) *traits.Moves {
 	stored := map[string]int{}
 	for i, c := range types {
 		stored[c.Name] = i

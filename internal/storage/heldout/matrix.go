@@ -1,4 +1,4 @@
-package storage
+package heldout
 
 import (
 	"cmp"
@@ -10,31 +10,31 @@ import (
 	"github.com/shardfeed/shardfeed/internal/base/fault"
 	"github.com/shardfeed/shardfeed/internal/base/printable"
 	"github.com/shardfeed/shardfeed/internal/remote/redact"
+	"github.com/shardfeed/shardfeed/internal/storage/columns/schema"
 	"github.com/shardfeed/shardfeed/internal/storage/format"
-	"github.com/shardfeed/shardfeed/internal/storage/mapped"
 	"github.com/shardfeed/shardfeed/internal/storage/scan"
 )
 
-// trainingMatrix describes the matrix with automatically selected columns as the training split has it.
-type trainingMatrix struct {
+// Matrix describes the matrix with automatically selected columns as the training split has it. It is nil for a
+// dataset that has no such matrix or no training split.
+type Matrix struct {
 	ctx          context.Context // receives the correction
-	split        trainingSplit
+	split        Training
 	columns      []string // all columns of the training split
 	members      []string
 	hasAllNames  bool // see scan.Preview
 	hasReordered atomic.Bool
 }
 
-// newTrainingMatrix returns the matrix that opts select from the training split, or nil if it would have no columns.
-func newTrainingMatrix(train trainingSplit, preview scan.Preview, opts Options) *trainingMatrix {
-	m := &trainingMatrix{ctx: opts.Context, split: train, columns: columnNames(preview.Types), hasAllNames: preview.HasAllNames}
+// NewMatrix returns the matrix that selection takes from the training split, or nil if it would have no columns.
+func NewMatrix(ctx context.Context, train Training, preview scan.Preview, selection schema.Selection) *Matrix {
+	m := &Matrix{ctx: ctx, split: train, columns: columnNames(preview.Types), hasAllNames: preview.HasAllNames}
 	var index []string
 	for _, c := range preview.Types {
 		if c.Index {
 			index = append(index, c.Name)
 		}
 	}
-	selection := opts.readOptions()
 	_, matrices, err := selection.Names(index, func() ([]string, error) { return m.columns, nil })
 	if err != nil {
 		return nil
@@ -43,9 +43,9 @@ func newTrainingMatrix(train trainingSplit, preview scan.Preview, opts Options) 
 	return m
 }
 
-// arrange sorts members, the matrix columns of the held-out split, in the order of the training split. Unknown columns
+// Arrange sorts members, the matrix columns of the held-out split, in the order of the training split. Unknown columns
 // come last.
-func (m *trainingMatrix) arrange(members []string) {
+func (m *Matrix) Arrange(members []string) {
 	distanceFromEnd := make(map[string]int, len(m.columns)) // 0 for an unknown column
 	for i, name := range m.columns {
 		distanceFromEnd[name] = len(m.columns) - i
@@ -60,14 +60,12 @@ func (m *trainingMatrix) arrange(members []string) {
 	}
 }
 
-// checkMatrix returns an error if a matrix with automatically selected columns has one that the training split lacks.
+// Check returns an error if members, the columns of the named matrix, include one that the training split lacks.
 // Missing columns alone are accepted: they are usually labels, and otherwise the model rejects the narrower matrix.
-func (t *Table) checkMatrix(path string, opts Options) error {
-	m, name := opts.inherited.matrix, opts.readOptions().CatchAllMatrix()
+func (m *Matrix) Check(path, name string, members []string, warn func(string)) error {
 	if m == nil {
 		return nil
 	}
-	members := t.traits.Members[name]
 	extra, missing := namesNotIn(members, m.columns), namesNotIn(m.members, members)
 	if len(extra) == 0 {
 		return nil
@@ -80,17 +78,16 @@ func (t *Table) checkMatrix(path string, opts Options) error {
 		"use the same columns in both splits, and list them in Options.Matrices"
 	mayAppearLater := !m.hasAllNames && len(missing) == 0 // then it comes last in the training split too
 	if mayAppearLater || !m.split.isSameTable(members, m.members) {
-		opts.Warn(fmt.Sprintf(text, redact.Path(path), name, difference))
+		warn(fmt.Sprintf(text, redact.Path(path), name, difference))
 		return nil
 	}
 	return fault.Optionf("shards: "+text, redact.Path(path), name, difference)
 }
 
-// matrixVersionSuffix returns a suffix for the table's version if the automatically selected columns of a matrix are
+// VersionSuffix returns a suffix for a table's version if members, the automatically selected columns of a matrix, are
 // not in their stored order, which types gives. It prevents an unfinished write from resuming with a different order.
-func (t *Table) matrixVersionSuffix(types []format.Column, opts Options) string {
-	members := t.traits.Members[opts.readOptions().CatchAllMatrix()]
-	if m := opts.inherited.matrix; m != nil && m.hasReordered.Load() {
+func (m *Matrix) VersionSuffix(members []string, types []format.Column) string {
+	if m != nil && m.hasReordered.Load() {
 		return "-training"
 	} else if members == nil {
 		return ""
@@ -109,26 +106,4 @@ func abbreviateList(names []string) string {
 		return printable.List(names)
 	}
 	return fmt.Sprintf("%s and %d more", printable.List(names[:maxNames]), len(names)-maxNames)
-}
-
-// namesNotIn returns the elements of names that are not in exclude.
-func namesNotIn(names, exclude []string) []string {
-	sorted := slices.Sorted(slices.Values(exclude))
-	return slices.DeleteFunc(slices.Clone(names), func(name string) bool {
-		_, found := slices.BinarySearch(sorted, name)
-		return found
-	})
-}
-
-// setColumnTraits records in t.traits which columns make up each matrix, and which columns contain booleans.
-func (t *Table) setColumnTraits(rows mapped.Reader) {
-	t.traits.Members = map[string][]string{}
-	for _, c := range rows.Columns() {
-		if c.Members != nil {
-			t.traits.Members[c.Name] = c.Members
-		}
-		if c.Kind == "bool" || c.HasBoolMember {
-			t.traits.Booleans = append(t.traits.Booleans, c.Name)
-		}
-	}
 }

@@ -1,7 +1,8 @@
-package storage
+package heldout
 
 import (
 	"cmp"
+	"context"
 	"fmt"
 	"maps"
 	"slices"
@@ -10,44 +11,60 @@ import (
 	"github.com/shardfeed/shardfeed/internal/remote/redact"
 	"github.com/shardfeed/shardfeed/internal/storage/cache"
 	"github.com/shardfeed/shardfeed/internal/storage/cache/decode"
-	"github.com/shardfeed/shardfeed/internal/storage/discover"
 	"github.com/shardfeed/shardfeed/internal/storage/format"
 	"github.com/shardfeed/shardfeed/internal/storage/format/ipcfile"
 	"github.com/shardfeed/shardfeed/internal/storage/scan"
 	"github.com/shardfeed/shardfeed/internal/storage/source"
 )
 
-// typeComparison compares the column types of a held-out split with those of its training split.
-type typeComparison struct {
+// Types compares the column types of a held-out split with those of its training split.
+type Types struct {
 	path    string // of the held-out split, for messages
 	isCSV   bool
-	mayFail bool                     // see trainingSplit.isSameTable
+	mayFail bool                     // see Training.isSameTable
 	trained map[string]format.Column // the training split's types of the columns that are compared
+	opts    Options
+
+	// Widenings contains the conversions that the held-out split needs so far.
+	Widenings format.Widenings
 }
 
-// inheritTypes gives the columns of the held-out split at path the wider types of train, which preview describes. It
+// Options describes how a held-out split is read.
+type Options struct {
+	Wanted     format.Wanted
+	Types      map[string]string   // see shards.Options.Types
+	Categories map[string][]string // see shards.Options.Categories
+	Warn       func(string)
+	// KeepsTimeUnits indicates that rows contain times as values with their own units.
+	KeepsTimeUnits bool
+
+	IsStreaming, IsIndexing bool
+}
+
+// CompareTypes finds the wider types that the columns of split must take from train, which preview describes. It
 // returns an error if a selected column cannot be converted. An index stores that error with the column instead.
-func (o *Options) inheritTypes(path string, found *discover.Found, train trainingSplit, preview scan.Preview, mode openMode) error {
+// The result is nil if the splits cannot be compared.
+func CompareTypes(ctx context.Context, split Split, train Training, preview scan.Preview, o Options) (*Types, error) {
+	path, found := split.Path, split.Found
 	maxFiles := 1 // a stream takes its types from the first file, and a table compares its final types again
-	if mode == forIndex {
-		maxFiles = maxPreviewFiles
+	if o.IsIndexing {
+		maxFiles = MaxPreviewFiles
 	}
-	own, err := previewFiles(path, found, *o, maxFiles, nil)
+	own, err := split.Preview(maxFiles, nil)
 	if err == nil && own.Types == nil && maxFiles < len(found.Files) { // the first file has no rows
-		own, err = previewFiles(path, found, *o, maxPreviewFiles, nil)
+		own, err = split.Preview(MaxPreviewFiles, nil)
 	}
 	if err != nil {
-		return train.reportUncompared(path, err, o.Warn)
+		return nil, train.ReportUncompared(path, err, o.Warn)
 	}
-	c := &typeComparison{path: redact.Path(path), trained: map[string]format.Column{}}
+	c := &Types{path: redact.Path(path), trained: map[string]format.Column{}, opts: o}
 	c.isCSV = found.Format != nil && found.Format.Takes&format.TakesCSV != 0
 	c.mayFail = train.isSameTable(columnNames(own.Types), columnNames(preview.Types))
-	wanted := o.cacheOptions().FormatOptions(&format.Format{}).Wanted
 	var widened []format.Column
-	if preview.IsPartial && mode != forStream { // a training stream also takes its types from the first rows
-		widened, err = train.findWidenedTypes(preview, wanted)
-		if err = train.reportUncompared(path, err, o.Warn); err != nil {
-			return err
+	if preview.IsPartial && !o.IsStreaming { // a training stream also takes its types from the first rows
+		widened, err = train.findWidenedTypes(preview, o.Wanted)
+		if err = train.ReportUncompared(path, err, o.Warn); err != nil {
+			return nil, err
 		}
 	}
 	widenedNames := columnNames(widened)
@@ -55,23 +72,23 @@ func (o *Options) inheritTypes(path string, found *discover.Found, train trainin
 	unchanged := slices.DeleteFunc(slices.Clone(preview.Types), func(c format.Column) bool { return hasLaterValue(c.Name) })
 	for _, column := range slices.Concat(unchanged, widened) {
 		_, isCategorical := o.Categories[column.Name]
-		isEmpty := train.found.Format != nil && train.found.Format.Uncounted && !preview.Filled[column.Name] && !hasLaterValue(column.Name)
+		isEmpty := train.Found.Format != nil && train.Found.Format.Uncounted && !preview.Filled[column.Name] && !hasLaterValue(column.Name)
 		if isCategorical || o.Types[column.Name] == "category" {
 			if err := c.checkCategoryUnit(column, own.Types); err != nil {
-				return err
+				return nil, err
 			}
 		}
-		if wanted.Has(column.Name) && o.Types[column.Name] == "" && !isCategorical && !isEmpty {
+		if o.Wanted.Has(column.Name) && o.Types[column.Name] == "" && !isCategorical && !isEmpty {
 			c.trained[column.Name] = column
 		}
 	}
 	// A column without values has an arbitrary type. Values are read only for the columns whose types differ.
 	if differences := c.compare(own.Types); len(differences) > 0 {
 		names := slices.Sorted(maps.Keys(differences))
-		trainedValues, trainErr := previewFiles(train.path, train.found, train.opts, maxPreviewFiles, names)
-		ownValues, err := previewFiles(path, found, *o, maxPreviewFiles, names)
+		trainedValues, trainErr := train.Preview(MaxPreviewFiles, names)
+		ownValues, err := split.Preview(MaxPreviewFiles, names)
 		if err = cmp.Or(trainErr, err); err != nil {
-			return train.reportUncompared(path, err, o.Warn)
+			return nil, train.ReportUncompared(path, err, o.Warn)
 		}
 		for name, widening := range differences {
 			isEmptyInTraining := widening.Unit == 0 && !trainedValues.Filled[name] && !hasLaterValue(name)
@@ -80,49 +97,42 @@ func (o *Options) inheritTypes(path string, found *discover.Found, train trainin
 			}
 		}
 	}
-	o.inherited.types = c
-	if mode == forTable && found.Shards == nil { // openReader compares the types that result from decoding all files
-		return nil
+	isTable := !o.IsStreaming && !o.IsIndexing
+	if isTable && found.Shards == nil { // the caller passes Widen the types that result from decoding all files
+		return c, nil
 	}
-	_, err = o.widenTypes(own.Types, mode)
-	return err
+	_, err = c.Widen(ctx, own.Types)
+	return c, err
 }
 
 // findWidenedTypes opens the training split, and returns the types of the columns that have another kind or time unit than
 // in preview. It returns nothing for a large split, even if that is cached, so that the result never depends on the cache.
-func (t trainingSplit) findWidenedTypes(preview scan.Preview, wanted format.Wanted) (widened []format.Column, err error) {
-	if source.TotalSize(t.found.Files) > cache.MaxEagerBytes {
+func (t Training) findWidenedTypes(preview scan.Preview, wanted format.Wanted) (widened []format.Column, err error) {
+	if source.TotalSize(t.Found.Files) > cache.MaxEagerBytes {
 		return nil, nil
 	}
-	opts := t.opts
-	if len(namesNotIn(wanted, columnNames(preview.Types))) == 0 { // use the cache entry that training uses
-		opts.Columns = wanted
+	var columns []string
+	if len(MissingColumns(wanted, preview)) == 0 { // use the cache entry that training uses
+		columns = wanted
 	}
-	rows, err := openRetyped(t.path, t.found, opts, opts.retypeOptions())
-	if err != nil {
-		return nil, err
-	}
+	types, err := t.Decode(columns)
 	previewed := map[string]format.Column{}
 	for _, c := range preview.Types {
 		previewed[c.Name] = c
 	}
-	types, _ := cache.TypesOf(rows)
 	for _, c := range types {
-		if _, isCategorical := opts.Categories[c.Name]; isCategorical || opts.Types[c.Name] != "" {
-			continue // the table has converted the column
-		}
 		// A column without values is stored as numbers, so that kind is no evidence of a later value.
 		first, stored := decode.StoredType(previewed[c.Name]), decode.StoredType(c)
 		if stored.Kind != first.Kind || stored.Unit != first.Unit {
 			widened = append(widened, c)
 		}
 	}
-	return widened, rows.Close()
+	return widened, err
 }
 
 // checkCategoryUnit returns an error if trained, a categorical column of times, has another unit among the held-out
 // split's types. The name of such a category is a count of the file's unit, so one instant would get two codes.
-func (c *typeComparison) checkCategoryUnit(trained format.Column, types []format.Column) error {
+func (c *Types) checkCategoryUnit(trained format.Column, types []format.Column) error {
 	i := slices.IndexFunc(types, func(own format.Column) bool { return own.Name == trained.Name && own.Unit != 0 })
 	if i < 0 || trained.Unit == 0 || trained.Unit == types[i].Unit || !c.mayFail {
 		return nil
@@ -131,29 +141,27 @@ func (c *typeComparison) checkCategoryUnit(trained format.Column, types []format
 		"would get two categories; write it with the same time unit in all splits", c.path, trained.Name, types[i], trained)
 }
 
-// widenTypes adds the conversions that a held-out split with the given types needs to o.inherited, and reports whether
-// there are any new ones.
-func (o *Options) widenTypes(types []format.Column, mode openMode) (hasChanged bool, err error) {
-	c := o.inherited.types
+// Widen adds the conversions that a held-out split with the given types needs to c.Widenings, and reports whether
+// there are any new ones. c may be nil.
+func (c *Types) Widen(ctx context.Context, types []format.Column) (hasChanged bool, err error) {
 	if c == nil {
 		return false, nil
 	}
 	differences := c.compare(types)
 	for _, name := range slices.Sorted(maps.Keys(differences)) {
 		widening := differences[name]
-		// Individual rows contain times as values with their own units.
-		if isTime := c.trained[name].Unit != 0; isTime && o.Whole && len(o.Matrices) == 0 {
+		if isTime := c.trained[name].Unit != 0; isTime && c.opts.KeepsTimeUnits {
 			continue
 		}
-		if widening.Fault != "" && mode != forIndex {
+		if widening.Fault != "" && !c.opts.IsIndexing {
 			return false, fault.Optionf("shards: %s", widening.Fault)
 		}
-		if o.inherited.widenings == nil {
-			o.inherited.widenings = format.Widenings{}
+		if c.Widenings == nil {
+			c.Widenings = format.Widenings{}
 		}
-		o.inherited.widenings[name], hasChanged = widening, true
+		c.Widenings[name], hasChanged = widening, true
 		if widening.Fault == "" {
-			format.NoteCorrection(o.Context, "a column now has the type or time unit that it has in the training split")
+			format.NoteCorrection(ctx, "a column now has the type or time unit that it has in the training split")
 		}
 		delete(c.trained, name)
 	}
@@ -161,7 +169,7 @@ func (o *Options) widenTypes(types []format.Column, mode openMode) (hasChanged b
 }
 
 // compare returns a conversion or an error message for each of types that disagrees with the training split.
-func (c *typeComparison) compare(types []format.Column) format.Widenings {
+func (c *Types) compare(types []format.Column) format.Widenings {
 	differences := format.Widenings{}
 	for _, own := range types {
 		trained, ok := c.trained[own.Name]
@@ -175,7 +183,7 @@ func (c *typeComparison) compare(types []format.Column) format.Widenings {
 	return differences
 }
 
-func (c *typeComparison) compareColumn(own, trained format.Column) format.Widening {
+func (c *Types) compareColumn(own, trained format.Column) format.Widening {
 	isNumber := func(column format.Column) bool {
 		isNumeric := column.Kind == ipcfile.Number || c.isCSV && column.Kind == ipcfile.Bool
 		return isNumeric && len(column.Shape) == 0 && column.Unit == 0
