@@ -2,6 +2,7 @@ package shards
 
 import (
 	"github.com/shardfeed/shardfeed/internal/storage"
+	"github.com/shardfeed/shardfeed/internal/storage/verify"
 )
 
 // Problem describes an error that [Verify] found in a file.
@@ -12,7 +13,7 @@ type Problem struct {
 }
 
 // String returns the file, the record batch if it is known, and the error.
-func (p Problem) String() string { return storage.Problem(p).String() }
+func (p Problem) String() string { return verify.Problem(p).String() }
 
 // Verified counts the files and rows that Verify has read.
 type Verified struct{ Files, Bad, Rows int }
@@ -24,6 +25,6 @@ type Verified struct{ Files, Bad, Rows int }
 // If decode is not nil, it is called concurrently for each encoded image, and a file is bad if decode fails for
 // any of its images. A typical decode function calls images.Decoder.Decode.
 func Verify(path string, decode func(image []byte) error, report func(Problem)) (Verified, error) {
-	sum, err := storage.Verify(path, storage.Options{}, decode, func(p storage.Problem) { report(Problem(p)) })
+	sum, err := verify.Dataset(path, storage.Options{}, decode, func(p verify.Problem) { report(Problem(p)) })
 	return Verified(sum), err
 }

@@ -5,7 +5,7 @@ import (
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/base/mirror"
-	"github.com/shardfeed/shardfeed/internal/storage"
+	"github.com/shardfeed/shardfeed/internal/storage/write"
 )
 
 // WriterConfig configures a Writer. The zero value is fine for most tables.
@@ -23,7 +23,7 @@ type WriterConfig struct {
 // and so on, and an index.json with their checksums. For lists of integers it also
 // stores the lengths, which packing needs. The directory appears when
 // Close succeeds. A Writer is not safe for concurrent use.
-type Writer struct{ writer *storage.Writer }
+type Writer struct{ writer *write.Writer }
 
 // Create returns a Writer for a new table. The directory dir must be empty or not yet exist.
 // Call Write to add rows, and then either Close or Abort.
@@ -36,7 +36,7 @@ type Writer struct{ writer *storage.Writer }
 // names, and Open rejects them until Close. If the process is killed, the next Writer for the prefix removes them
 // when it is closed. To write from several processes, use package convert.
 func Create(dir string, cfg WriterConfig) (*Writer, error) {
-	writer, err := storage.Create(dir, mirror.To[storage.WriterConfig](cfg))
+	writer, err := write.Create(dir, mirror.To[write.WriterConfig](cfg))
 	if err != nil {
 		return nil, err
 	}
@@ -89,4 +89,4 @@ func (w *Writer) Abort() error { return w.writer.Abort() }
 //
 // If Join is interrupted, call it again. Several processes may do so at the same time. If Join would overwrite
 // unrelated files, it moves nothing and returns an error that wraps fs.ErrExist.
-func Join(dir string, tables ...string) error { return storage.Join(dir, tables...) }
+func Join(dir string, tables ...string) error { return write.Join(dir, tables...) }

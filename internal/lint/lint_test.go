@@ -220,7 +220,7 @@ func topLevelDir(pkg string) string {
 }
 
 // commandPackages lists the subpackages of storage and engine that the command and convert call directly.
-var commandPackages = []string{"internal/engine/ordername", "internal/storage/output", "internal/storage/write/typed", "internal/storage/write/upload"}
+var commandPackages = []string{"internal/engine/ordername", "internal/storage/verify", "internal/storage/write"}
 
 // The other subpackages of storage and engine are details of those packages, and of the public packages on top of them.
 func TestSubpackagesOfStorageAndEngineArePrivate(t *testing.T) {

@@ -11,8 +11,8 @@ const storageRoot = "."
 
 // storageStages lists the directories of internal/storage. A stage may import only the stages before it.
 var storageStages = []string{
-	"note", "source", "columns", "format", "index", "mapped", "discover", "cache", "scan", "heldout", "write",
-	storageRoot, "verify", "output",
+	"note", "source", "columns", "format", "index", "mapped", "discover", "cache", "scan", "heldout",
+	storageRoot, "verify", "write",
 }
 
 // storageStage returns the directory of internal/storage that contains pkg, and whether there is one.

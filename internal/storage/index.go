@@ -93,7 +93,7 @@ func prepareUpload(url string, o Options) (dir string, err error) {
 	if err := cachedir.Create(root); err != nil {
 		return "", err
 	}
-	o = o.withDefaults()
+	o = o.WithDefaults()
 	ctx := source.With(o.Context, "", o.Warn)
 	defer source.Release(ctx)
 	return slashpath.Join(root, "indexing", scanlog.Key(url)), indexing.CheckURL(ctx, url)

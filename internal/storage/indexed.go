@@ -20,7 +20,7 @@ import (
 
 // openIndex opens the dataset that the index x describes.
 func openIndex(path string, x *index.Index, opts Options, r retype.Options) (mapped.Reader, error) {
-	o, err := cacheOptionsForIndex(path, x, opts, r)
+	o, err := CacheOptionsForIndex(path, x, opts, r)
 	if err != nil {
 		return nil, err
 	}
@@ -54,9 +54,9 @@ func (o Options) retypeOptionsForIndex(x *index.Index) retype.Options {
 	return r
 }
 
-// cacheOptionsForIndex merges opts with the options stored in the index x, and returns the resulting decoding
+// CacheOptionsForIndex merges opts with the options stored in the index x, and returns the resulting decoding
 // options. It returns an error if they conflict.
-func cacheOptionsForIndex(path string, x *index.Index, opts Options, r retype.Options) (cache.Options, error) {
+func CacheOptionsForIndex(path string, x *index.Index, opts Options, r retype.Options) (cache.Options, error) {
 	if name, stored := opts.findIndexConflict(x); name != "" {
 		return cache.Options{}, fmt.Errorf("shards: %s: Options.%s differs from the index, which was built with %q; "+
 			"omit the option, or rebuild the index with the new value", path, name, fmt.Sprint(stored))
@@ -72,9 +72,9 @@ func cacheOptionsForIndex(path string, x *index.Index, opts Options, r retype.Op
 	return o, nil
 }
 
-// warnAboutIndexOptions warns about options in o that have no effect on the index x, and about stored options that
+// WarnAboutIndexOptions warns about options in o that have no effect on the index x, and about stored options that
 // had the wrong effect when x was built.
-func (o Options) warnAboutIndexOptions(ctx context.Context, path string, x *index.Index) {
+func (o Options) WarnAboutIndexOptions(ctx context.Context, path string, x *index.Index) {
 	f, given, stored := all.Lookup(x.Format), o.cacheOptions().Format, x.Options.CSV
 	mayHaveCSVMetadata := f.Folder || f.ZippedFolder
 	if mayHaveCSVMetadata {

@@ -16,7 +16,7 @@ import (
 
 // OpenPart returns an in-memory table with a copy of the rows of part. It is used by package shards/records.
 func OpenPart(part format.Part, opts Options) (*Table, error) {
-	opts = opts.withDefaults()
+	opts = opts.WithDefaults()
 	if opts.Whole || opts.retypeOptions().Any() {
 		return nil, fault.Optionf("shards: %s: Options.Whole and category columns are not supported for in-memory data; "+
 			"write the rows to a file, and open that file instead", part.Name)

@@ -76,7 +76,7 @@ func Open(path string, opts Options) (*Table, error) {
 		return nil, errors.Join(err, t.Close())
 	}
 	t.version += opts.inherited.matrix.VersionSuffix(t.traits.Members[matrix], types)
-	t.checkNestedFill(path, given.withDefaults())
+	t.checkNestedFill(path, given.WithDefaults())
 	t.traits.HasUnknownTime = hasUnknownTime
 	t.traits.Corrections = opts.corrections()
 	t.traits.Files = found.FingerprintListing(opts.Context)
@@ -85,8 +85,8 @@ func Open(path string, opts Options) (*Table, error) {
 	}
 	hasClasses := slices.ContainsFunc(t.columns, func(c Column) bool { return len(c.Classes) > 0 })
 	t.byClass = hasClasses && found.Format != nil && found.Format.ImageFolder
-	t.exact = newExactCopier(t, path, found, given)
-	if t.exact == nil && cache.MayLackKeys(rows) {
+	t.originals = newOriginals(t, path, found, given)
+	if t.originals == nil && cache.MayLackKeys(rows) {
 		t.openWhole = func() (*Table, error) { return Open(path, t.wholeOptions(given)) }
 	}
 	return t, nil
@@ -107,7 +107,7 @@ const (
 )
 
 func findFilesFor(path string, opts *Options, mode openMode) (*discover.Found, error) {
-	*opts = opts.withDefaults() // first, because the caller needs the context to clean up after an error
+	*opts = opts.WithDefaults() // first, because the caller needs the context to clean up after an error
 	opts.logCorrections()
 	if opts.MaxLength > 0 {
 		opts.exemptions = new(schema.Exemptions)
@@ -130,14 +130,14 @@ func findFilesFor(path string, opts *Options, mode openMode) (*discover.Found, e
 		root, _ := cachedir.Root(opts.Cache) // files that are read in place need no cache directory
 		opts.Context = source.With(opts.Context, root, opts.Warn)
 	}
-	discoverOpts := opts.discoverOptions()
+	discoverOpts := opts.DiscoverOptions()
 	discoverOpts.Indexing = mode == forIndex
 	discoverOpts.Reading = mode != forIndex
 	discoverOpts.Streaming = mode == forStream
 	discoverOpts.SkipBad = opts.SkipBad
 	found, err := discover.Find(opts.Context, path, discoverOpts)
 	if err == nil && found.Index != nil {
-		opts.warnAboutIndexOptions(opts.Context, redact.Path(path), found.Index)
+		opts.WarnAboutIndexOptions(opts.Context, redact.Path(path), found.Index)
 		found.Index, err = opts.shareHashesWithIndex(redact.Path(path), opts.withTimeUnits(found.Index))
 	}
 	isLocalIndex := err == nil && found.Index != nil && !source.IsRemote(path)
@@ -186,7 +186,7 @@ func (o *Options) prepareRemoteAccess() error {
 func mapOrDecode(path string, found *discover.Found, opts Options) (mapped.Reader, error) {
 	names := found.Shards
 	if names == nil {
-		return cache.Open(opts.Context, path, found.Format, found.Files, opts.cacheOptionsFor(found))
+		return cache.Open(opts.Context, path, found.Format, found.Files, opts.CacheOptionsFor(found))
 	}
 	if err := errors.Join(found.Manifests.CheckComplete(names)...); err != nil {
 		return nil, err

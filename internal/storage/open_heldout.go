@@ -163,7 +163,7 @@ func (t *trainingSplit) release() {
 // forPreview returns options that read all columns of files like found, under the same names and without warnings.
 func (o Options) forPreview(found *discover.Found) Options {
 	if o.hasUntrimmedColumnName() {
-		o.CSV = o.cacheOptionsFor(found).Format.CSV
+		o.CSV = o.CacheOptionsFor(found).Format.CSV
 	}
 	o.Warn, o.Skipped, o.Unread = func(string) {}, nil, nil
 	o.Columns, o.Matrices = nil, nil
@@ -180,7 +180,7 @@ func findDespiteDoubts(path string, opts *Options) (*discover.Found, error) {
 	if !errors.Is(err, format.ErrDoubt) {
 		return found, err
 	}
-	lenient := opts.discoverOptions()
+	lenient := opts.DiscoverOptions()
 	lenient.Verifying = true
 	if found, err = discover.Find(opts.Context, path, lenient); err == nil {
 		found.Choice.EveryFile = true
@@ -190,7 +190,7 @@ func findDespiteDoubts(path string, opts *Options) (*discover.Found, error) {
 
 // previewFiles implements heldout.Split.Preview. The result does not depend on which rows are cached.
 func previewFiles(path string, found *discover.Found, opts Options, maxFiles int, columns []string) (scan.Preview, error) {
-	opts = opts.forPreview(found).withDefaults()
+	opts = opts.forPreview(found).WithDefaults()
 	opts.Columns, opts.Types, opts.Categories, opts.Whole = columns, nil, nil, false
 	read := func() (scan.Preview, error) {
 		stream, err := openScanStream(redact.Path(path), found, opts, scan.Config{NoHead: true})
@@ -205,7 +205,7 @@ func previewFiles(path string, found *discover.Found, opts Options, maxFiles int
 	}
 	f := found.Format
 	key, _ := stablejson.Marshal([]any{ // cannot fail: an index stores the same options
-		"preview", maxFiles, columns, f.Name, f.Version, f.ChecksVersion, opts.SkipBad, opts.cacheOptionsFor(found).Format,
+		"preview", maxFiles, columns, f.Name, f.Version, f.ChecksVersion, opts.SkipBad, opts.CacheOptionsFor(found).Format,
 	})
 	return scan.CachedPreview(opts.Context, string(key), found.Files, read)
 }
@@ -280,7 +280,7 @@ func readCategories(path string, found *discover.Found, open, opts Options) (map
 // noteChangedCodes records a correction if the dataset at path, whose columns v0.12.0 coded on its own, gets other codes
 // from inherited.
 func noteChangedCodes(path string, found *discover.Found, inherited map[string][]string, columns []string, opts Options) {
-	open := opts.forPreview(found).withDefaults()
+	open := opts.forPreview(found).WithDefaults()
 	open.Columns = columns
 	own, _ := readCategories(path, found, open, opts) // opening the dataset itself reports the error
 	for column, names := range own {

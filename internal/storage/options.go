@@ -99,9 +99,9 @@ type Progress struct {
 	Elapsed           time.Duration
 }
 
-// withDefaults returns a copy of o with defaults for a nil Context, Warn or Unread. It also attaches Warn and Timeout
+// WithDefaults returns a copy of o with defaults for a nil Context, Warn or Unread. It also attaches Warn and Timeout
 // to the context.
-func (o Options) withDefaults() Options {
+func (o Options) WithDefaults() Options {
 	if o.Warn == nil {
 		o.Warn = func(message string) { slog.Warn(message) }
 	}
@@ -122,14 +122,14 @@ func (o Options) withDefaults() Options {
 	return o
 }
 
-// discoverOptions returns the subset of o that determines which files are read.
-func (o Options) discoverOptions() discover.Options {
+// DiscoverOptions returns the subset of o that determines which files are read.
+func (o Options) DiscoverOptions() discover.Options {
 	return discover.Options{Split: o.Split, Config: o.Config, Format: o.cacheOptions().Format, Unread: o.Unread, Snapshot: o.Snapshot, Columns: o.Columns}
 }
 
-// cacheOptionsFor is like cacheOptions, but adds the settings that depend on the discovered files, such as row counts
+// CacheOptionsFor is like cacheOptions, but adds the settings that depend on the discovered files, such as row counts
 // and class names.
-func (o Options) cacheOptionsFor(found *discover.Found) cache.Options {
+func (o Options) CacheOptionsFor(found *discover.Found) cache.Options {
 	opts := o.cacheOptions()
 	opts.Counts, opts.Format.PartitionTypes = found.Counts, found.PartitionTypes
 	opts.Format = found.Card.Apply(opts.Format)

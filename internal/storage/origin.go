@@ -66,7 +66,7 @@ func lazyOrigin(found *discover.Found, opts Options) func() Origin {
 		index := OriginFile{Name: "index", Version: found.Index.Sum}
 		return func() Origin { return Origin{options, []OriginFile{index}} }
 	}
-	set := format.Set{Files: found.Files, Options: opts.cacheOptionsFor(found).Format}
+	set := format.Set{Files: found.Files, Options: opts.CacheOptionsFor(found).Format}
 	kind := found.Format
 	dir, _ := os.Getwd() // if this fails, no relative path could have been opened
 	return func() Origin {

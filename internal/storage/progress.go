@@ -12,7 +12,7 @@ func (o *Options) startProgressMonitor(path string) (finishOpen func()) {
 	if onProgress == nil && onStall == nil {
 		return func() {}
 	}
-	ctx, m := progress.NewMonitor(o.withDefaults().Context, redact.Path(path), func(p progress.Report) {
+	ctx, m := progress.NewMonitor(o.WithDefaults().Context, redact.Path(path), func(p progress.Report) {
 		if onProgress != nil {
 			onProgress(Progress(p))
 		}

@@ -17,6 +17,7 @@ import (
 	"github.com/shardfeed/shardfeed/internal/storage/mapped"
 	"github.com/shardfeed/shardfeed/internal/storage/scan"
 	"github.com/shardfeed/shardfeed/internal/storage/source"
+	"github.com/shardfeed/shardfeed/internal/value/coltype"
 )
 
 // Stream is a dataset that is read sequentially, without counting or caching its rows. It is not an io.Reader,
@@ -62,7 +63,12 @@ func OpenStream(path string, opts Options) (*Stream, error) {
 	return newStream(path, opts, forStream, scan.Config{})
 }
 
-// newStream implements OpenStream and OpenExact. It fills in the remaining fields of cfg from path and opts.
+// OpenSchema is like [OpenStream], but reads no rows, so Head returns nil.
+func OpenSchema(path string, opts Options) (*Stream, error) {
+	return newStream(path, opts, forStream, scan.Config{NoHead: true})
+}
+
+// newStream implements OpenStream, OpenSchema and OpenExact. It fills in the remaining fields of cfg from path and opts.
 func newStream(path string, opts Options, mode openMode, cfg scan.Config) (_ *Stream, err error) {
 	if opts.Checksums {
 		return nil, fault.Optionf("shards: Options.Checksums is not supported for streams because verifying checksums " +
@@ -142,7 +148,7 @@ func openScanStream(path string, found *discover.Found, opts Options, cfg scan.C
 	switch {
 	case found.Index != nil:
 		cfg.Format = all.Lookup(found.Index.Format)
-		if cfg.Options, err = cacheOptionsForIndex(path, found.Index, opts, opts.retypeOptionsForIndex(found.Index)); err != nil {
+		if cfg.Options, err = CacheOptionsForIndex(path, found.Index, opts, opts.retypeOptionsForIndex(found.Index)); err != nil {
 			return nil, err
 		}
 		cfg.Options.SkipBad = max(cfg.Options.SkipBad, opts.SkipBad)
@@ -188,6 +194,9 @@ func (s *Stream) Files() []StreamFile { return s.files }
 // Head returns the first rows of the stream, about 1 MiB. The table has the same columns as every window, and reports
 // the stream's Paths, Categories, Remote and Snapshot. It is closed with the Stream.
 func (s *Stream) Head() *Table { return s.head }
+
+// DeclaredTypes returns the types that the schema of the first file declares, if its format has one.
+func (s *Stream) DeclaredTypes() ([]coltype.Type, error) { return s.inner.DeclaredTypes() }
 
 // ByClass reports whether the dataset has one directory per class, so that its rows are sorted by class.
 func (s *Stream) ByClass() bool { return s.byClass }

@@ -37,14 +37,14 @@ type Column struct {
 
 // Table provides random access to the rows of a dataset in one or more shards. It is safe for concurrent use.
 type Table struct {
-	rows     mapped.Reader
-	columns  []Column
-	kinds    map[string]string // the Kind of each column by name, for batch.Batch.Kinds
-	traits   traits.Traits
-	unpin    func() // releases the table's cache and storage resources; see cachedir.Pin
-	isRemote bool
-	byClass  bool         // whether the images are stored in one directory per class
-	exact    *exactCopier // may be nil
+	rows      mapped.Reader
+	columns   []Column
+	kinds     map[string]string // the Kind of each column by name, for batch.Batch.Kinds
+	traits    traits.Traits
+	unpin     func() // releases the table's cache and storage resources; see cachedir.Pin
+	isRemote  bool
+	byClass   bool
+	originals *Originals // may be nil
 	// openWhole opens the files again with Options.Whole. It is set if rows may have keys that batches lack.
 	openWhole func() (*Table, error)
 
@@ -85,6 +85,12 @@ func (t *Table) Read(ctx context.Context, step batch.Step) (*batch.Batch, error)
 	return b, t.wrapLostError(ctx, err)
 }
 
+// Reader returns the reader behind the table, from which package write copies rows with their nulls.
+func (t *Table) Reader() mapped.Reader { return t.rows }
+
+// ByClass reports whether the table's images are stored in one directory per class.
+func (t *Table) ByClass() bool { return t.byClass }
+
 // Len implements shards.Table.Len.
 func (t *Table) Len() int { return t.rows.Len() }
 
@@ -110,8 +116,8 @@ func (t *Table) File(row int) string { return t.rows.File(row) }
 // Follow does nothing for Arrow files and for data that is already decoded. It fails if the
 // cache is too small for the shards that the order requires at the same time.
 func (t *Table) Follow(epoch func(epoch, skip int) iter.Seq[batch.Step]) error {
-	if t.exact != nil {
-		if err := t.exact.follow(epoch); err != nil {
+	if t.originals != nil {
+		if err := t.originals.follow(epoch); err != nil {
 			return err
 		}
 	}
@@ -168,8 +174,8 @@ func (t *Table) Verify(ctx context.Context) error { return t.rows.Verify(ctx) }
 // Close implements shards.Table.Close.
 func (t *Table) Close() error {
 	defer t.unpin()
-	if t.exact != nil {
-		return errors.Join(t.exact.close(), t.rows.Close())
+	if t.originals != nil {
+		return errors.Join(t.originals.close(), t.rows.Close())
 	}
 	return t.rows.Close()
 }

@@ -14,7 +14,6 @@ import (
 	"github.com/shardfeed/shardfeed/internal/storage/discover"
 	"github.com/shardfeed/shardfeed/internal/storage/format"
 	"github.com/shardfeed/shardfeed/internal/storage/mapped"
-	"github.com/shardfeed/shardfeed/internal/value/coltype"
 )
 
 // Traits returns the batch.Batch.Traits of the table's batches.
@@ -120,9 +119,22 @@ func newHasTextFunc(path string, opts Options) func(string) bool {
 // newHasKeyFunc returns a function that reports whether the first rows of a JSON dataset contain a given top-level
 // key, ignoring case. The function returns false if the files cannot be read again.
 func newHasKeyFunc(path string, opts Options) func(string) bool {
-	keys := sync.OnceValue(func() []coltype.Type { return DeclaredInFiles(path, opts) })
+	keys := sync.OnceValue(func() []Column {
+		if disk.IsPipe(path) {
+			return nil
+		}
+		stream, err := OpenStream(path, opts.ForDeclaredTypes())
+		if err != nil {
+			return nil
+		}
+		defer stream.Close()
+		if stream.head == nil {
+			return nil
+		}
+		return stream.head.columns
+	})
 	return func(name string) bool {
-		return slices.ContainsFunc(keys(), func(key coltype.Type) bool { return strings.EqualFold(key.Name, name) })
+		return slices.ContainsFunc(keys(), func(key Column) bool { return strings.EqualFold(key.Name, name) })
 	}
 }
 

@@ -113,7 +113,7 @@ func openRetyped(path string, found *discover.Found, opts Options, r retype.Opti
 
 // retypedCacheOptions returns the options for decoding the dataset with the column type conversions in r.
 func retypedCacheOptions(found *discover.Found, opts Options, r retype.Options) cache.Options {
-	o := opts.cacheOptionsFor(found)
+	o := opts.CacheOptionsFor(found)
 	o.Retype, o.Read.Coded = r, append(o.Read.Coded, slices.Sorted(maps.Keys(r.Categories))...)
 	o.Read.Types = maps.Clone(opts.Types)
 	o.Read.FillText = maps.Clone(opts.FillText)

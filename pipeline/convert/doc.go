@@ -19,7 +19,7 @@ package convert
 // test shard and the first train shard, and part 1 the other two.
 //
 // conversion.run (conversion.go) copies the rows with package internal/storage/write/typed, as Python's write does, so
-// that times, decimals and nested values keep their Arrow types. It leaves the rest to package internal/storage/output,
+// that times, decimals and nested values keep their Arrow types. It leaves the rest to package internal/storage/write/output,
 // which records finished work, and publishes the output when the last part is done.
 //
 // Parts that read different data must not be joined, since the result would be wrong without an error.

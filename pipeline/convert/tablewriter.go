@@ -6,7 +6,7 @@ import (
 	"io/fs"
 
 	"github.com/shardfeed/shardfeed/batch"
-	"github.com/shardfeed/shardfeed/internal/storage"
+	"github.com/shardfeed/shardfeed/internal/storage/write"
 	"github.com/shardfeed/shardfeed/internal/storage/write/typed"
 	"github.com/shardfeed/shardfeed/internal/value/coltype"
 )
@@ -19,8 +19,8 @@ type tableWriter struct {
 	lostRace bool // whether the other process has won
 
 	// The first rows create one of these writers. Until then, both are nil.
-	typed   *typed.Writer   // preserves Arrow types; used if identity.Typed is set
-	untyped *storage.Writer // writes the columns as batches have them; used otherwise
+	typed   *typed.Writer // preserves Arrow types; used if identity.Typed is set
+	untyped *write.Writer // writes the columns as batches have them; used otherwise
 }
 
 // copyRows copies the source rows listed in step to the output table.
@@ -75,7 +75,7 @@ func (w *tableWriter) writeTyped(ctx context.Context, rows typed.Rows) error {
 // creates the shard writer on first use.
 func (w *tableWriter) copyUntyped(ctx context.Context, step batch.Step) (err error) {
 	if w.untyped == nil {
-		if w.untyped, err = storage.Create(w.dir, storage.WriterConfig{RowsPerShard: w.c.layout.shardRows}); err != nil {
+		if w.untyped, err = write.Create(w.dir, write.WriterConfig{RowsPerShard: w.c.layout.shardRows}); err != nil {
 			return err
 		}
 	}

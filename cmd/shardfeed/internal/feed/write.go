@@ -16,6 +16,7 @@ import (
 	"github.com/shardfeed/shardfeed/internal/base/printable"
 	"github.com/shardfeed/shardfeed/internal/remote/redact"
 	"github.com/shardfeed/shardfeed/internal/storage"
+	"github.com/shardfeed/shardfeed/internal/storage/write"
 	"github.com/shardfeed/shardfeed/internal/storage/write/typed"
 	"github.com/shardfeed/shardfeed/internal/storage/write/upload"
 	"github.com/shardfeed/shardfeed/internal/value/coltype"
@@ -67,7 +68,7 @@ func (s *server) loadDeclaredTypes(ctx context.Context) (err error) {
 		return json.Unmarshal(r.Declared, &s.writes.declared)
 	}
 	columns := s.rows.KeyColumns()
-	s.writes.declared = storage.Declare(columns, s.table.Classes, r.schemaLoaders(ctx, storage.Options{})...)
+	s.writes.declared = write.Declare(columns, s.table.Classes, r.schemaLoaders(ctx, storage.Options{})...)
 	for i, c := range columns {
 		if c.Kind == "value" || c.Kind == "json" {
 			s.writes.declared[i].Facts |= coltype.Mixed
@@ -93,7 +94,7 @@ func (r Request) schemaLoaders(ctx context.Context, outer storage.Options) (all 
 		opts.Columns = outer.Columns
 	}
 	if r.Operation == nil {
-		return append(all, func() []coltype.Type { return storage.DeclaredInFiles(r.Path, opts) })
+		return append(all, func() []coltype.Type { return write.DeclaredInFiles(r.Path, opts) })
 	}
 	for _, source := range r.Operation.Of {
 		all = append(all, source.schemaLoaders(ctx, opts)...)

@@ -17,6 +17,7 @@ import (
 	"github.com/shardfeed/shardfeed/internal/platform/memory"
 	"github.com/shardfeed/shardfeed/internal/remote/redact"
 	"github.com/shardfeed/shardfeed/internal/storage"
+	"github.com/shardfeed/shardfeed/internal/storage/verify"
 )
 
 func newVerifyCommand() *cobra.Command {
@@ -39,7 +40,7 @@ The exit status is 1 if any file is bad, or is too large for the memory limit.`,
 			if len(args) == 0 {
 				return cli.Usagef("missing argument: specify the directories or files to verify")
 			}
-			return verify(cmd, args, data.Options, asJSON)
+			return verifyPaths(cmd, args, data.Options, asJSON)
 		},
 	}
 	cmd.Flags().BoolVar(&asJSON, "json", false, "print a JSON object for each bad file")
@@ -54,14 +55,14 @@ The exit status is 1 if any file is bad, or is too large for the memory limit.`,
 	return cmd
 }
 
-// verify checks the datasets at paths and prints each corrupt or unreadable file. It returns an error if it finds
+// verifyPaths checks the datasets at paths and prints each corrupt or unreadable file. It returns an error if it finds
 // any.
-func verify(cmd *cobra.Command, paths []string, opts storage.Options, asJSON bool) error {
+func verifyPaths(cmd *cobra.Command, paths []string, opts storage.Options, asJSON bool) error {
 	show, list := printProblem, os.Stdout
 	if asJSON {
 		show, list = encodeProblem, os.Stderr
 	}
-	var all storage.Verified
+	var all verify.Totals
 	var printErr error
 	var mu sync.Mutex
 	var bar cli.ProgressBar
@@ -76,7 +77,7 @@ func verify(cmd *cobra.Command, paths []string, opts storage.Options, asJSON boo
 		return err
 	}
 	var tooLarge []string // the problems of files that don't fit in memory, and so may be intact
-	report := func(p storage.Problem) {
+	report := func(p verify.Problem) {
 		bar.Clear()
 		if errors.Is(p.Err, memory.ErrInsufficient) {
 			tooLarge = append(tooLarge, p.String())
@@ -97,9 +98,9 @@ func verify(cmd *cobra.Command, paths []string, opts storage.Options, asJSON boo
 		cli.Warn(cmd, message)
 	}
 	for _, path := range paths {
-		v, err := storage.Verify(path, opts, decode, report)
+		v, err := verify.Dataset(path, opts, decode, report)
 		if err != nil { // for example, there are no shards
-			report(storage.Problem{File: redact.Path(path), Batch: -1, Err: err})
+			report(verify.Problem{File: redact.Path(path), Batch: -1, Err: err})
 		}
 		all.Files += v.Files
 		all.Rows += v.Rows
@@ -125,12 +126,12 @@ func verify(cmd *cobra.Command, paths []string, opts storage.Options, asJSON boo
 	return err
 }
 
-func printProblem(p storage.Problem) error {
+func printProblem(p verify.Problem) error {
 	_, err := fmt.Println(printable.Text(p.String()))
 	return err
 }
 
-func encodeProblem(p storage.Problem) error {
+func encodeProblem(p verify.Problem) error {
 	line := struct {
 		File   string `json:"file"`
 		Batch  *int   `json:"batch"` // null if it is unknown

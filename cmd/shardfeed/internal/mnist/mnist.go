@@ -16,6 +16,7 @@ import (
 	"github.com/shardfeed/shardfeed/internal/files/disk"
 	"github.com/shardfeed/shardfeed/internal/files/owned"
 	"github.com/shardfeed/shardfeed/internal/storage"
+	"github.com/shardfeed/shardfeed/internal/storage/write"
 	"github.com/shardfeed/shardfeed/sampler"
 )
 
@@ -134,7 +135,7 @@ func writeShards(ctx context.Context, imageFile, dir string) error {
 		return err
 	}
 	defer table.Close()
-	w, err := storage.Create(dir, storage.WriterConfig{})
+	w, err := write.Create(dir, write.WriterConfig{})
 	if err != nil {
 		return err
 	}

@@ -8,7 +8,7 @@ import (
 	"io"
 
 	"github.com/shardfeed/shardfeed/internal/files/job"
-	"github.com/shardfeed/shardfeed/internal/storage/output"
+	"github.com/shardfeed/shardfeed/internal/storage/write/output"
 	"github.com/shardfeed/shardfeed/internal/storage/write/upload"
 )
 

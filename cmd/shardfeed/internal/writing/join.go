@@ -7,7 +7,7 @@ import (
 	"slices"
 
 	"github.com/shardfeed/shardfeed/internal/encoding/stablejson"
-	"github.com/shardfeed/shardfeed/internal/storage/output"
+	"github.com/shardfeed/shardfeed/internal/storage/write/output"
 )
 
 // join verifies that the finished parts of a job are consistent, and converts their shards to a common schema. It

@@ -1,6 +1,6 @@
 package writing
 
-import "github.com/shardfeed/shardfeed/internal/storage/output"
+import "github.com/shardfeed/shardfeed/internal/storage/write/output"
 
 // shardBytes is the default amount of data per shard. It is a variable so that tests can change it.
 var shardBytes = 128 << 20

@@ -5,7 +5,7 @@ import (
 	"fmt"
 
 	"github.com/shardfeed/shardfeed/internal/encoding/stablejson"
-	"github.com/shardfeed/shardfeed/internal/storage/output"
+	"github.com/shardfeed/shardfeed/internal/storage/write/output"
 	"github.com/shardfeed/shardfeed/internal/storage/write/upload"
 )
 

@@ -7,7 +7,7 @@ import (
 	"strconv"
 	"testing"
 
-	"github.com/shardfeed/shardfeed/internal/storage/output"
+	"github.com/shardfeed/shardfeed/internal/storage/write/output"
 )
 
 // segmentRecorder is a fake output.Attempt that records the segment numbers passed to Add.

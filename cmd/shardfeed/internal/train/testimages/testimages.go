@@ -15,14 +15,14 @@ import (
 	"testing"
 
 	"github.com/shardfeed/shardfeed/batch"
-	"github.com/shardfeed/shardfeed/internal/storage"
+	"github.com/shardfeed/shardfeed/internal/storage/write"
 )
 
 // WriteShards writes shards with "image" and "label" columns to dir. Each of the 10 classes has a distinct pixel
 // pattern, to which random noise is added.
 func WriteShards(t *testing.T, dir string, rows int, label batch.Type, shape ...int) {
 	t.Helper()
-	w, err := storage.Create(dir, storage.WriterConfig{RowsPerShard: 200, RowsPerBatch: 70})
+	w, err := write.Create(dir, write.WriterConfig{RowsPerShard: 200, RowsPerBatch: 70})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -1,4 +1,4 @@
-package storage
+package write
 
 import (
 	"bytes"
@@ -9,12 +9,11 @@ import (
 	"math"
 	"slices"
 	"strings"
-	"sync"
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/base/fault"
 	"github.com/shardfeed/shardfeed/internal/remote/redact"
-	"github.com/shardfeed/shardfeed/internal/storage/discover"
+	"github.com/shardfeed/shardfeed/internal/storage"
 	"github.com/shardfeed/shardfeed/internal/storage/mapped"
 	"github.com/shardfeed/shardfeed/internal/value"
 )
@@ -23,17 +22,10 @@ import (
 // which fields an object has. It reopens the files with Options.Whole, and writes an additional "exact" column with
 // the original values of each affected top-level field. See value.Meaning.
 type exactCopier struct {
-	path         string
-	wholeOpts    Options // reads the original values, without filling, padding or truncation
-	flatOpts     Options // the options of the table being copied
-	hasRichTypes bool    // whether the files can contain types that JSON lacks
-
-	mu       sync.Mutex
-	isOpen   bool
-	whole    *Table // provides the original values of keys; nil if keys is empty
+	*storage.Originals
+	whole    *storage.Table // provides the original values of keys; nil if keys is empty
 	keys     []exactKey
 	meanings map[string]string
-	epoch    func(epoch, skip int) iter.Seq[batch.Step] // the argument of the last call to Table.Follow
 }
 
 // exactKey describes a top-level field whose original values are stored in an extra column, because flattening it
@@ -50,57 +42,30 @@ type filledColumn struct {
 	isExplicit bool // whether the option lists the column by name, rather than through "*"
 }
 
-// newExactCopier returns an exactCopier for t. It returns nil if none is needed, because the batches of t already
-// preserve the original values.
-func newExactCopier(t *Table, path string, found *discover.Found, opts Options) *exactCopier {
-	typed := found.Shards != nil || found.Index != nil || found.Format != nil && found.Format.RichTypes
-	nested := slices.ContainsFunc(t.columns, func(c Column) bool { return strings.Contains(c.Name, ".") })
-	if !typed && !nested || opts.Whole {
-		return nil
-	}
-	return &exactCopier{path: path, wholeOpts: t.wholeOptions(opts), flatOpts: opts, hasRichTypes: typed}
-}
-
-// wholeOptions derives from opts the options for reopening the files of t with Options.Whole, which reads the
-// original values without flattening, filling, padding or truncation.
-func (t *Table) wholeOptions(opts Options) Options {
-	opts.Fill, opts.FillText, opts.Pad, opts.MaxLength = nil, nil, nil, 0
-	opts.Whole, opts.Nulls, opts.Checksums = true, true, false
-	opts.Snapshot = t.snapshot
-	opts.Alloc, opts.Unread, opts.Progress, opts.Skipped = nil, nil, nil, nil
-	opts.Warn = func(string) {} // the first Open has already issued the warnings
-	return opts
-}
-
 // open determines which fields of the table flat lose information in batches, and reopens the files to read their
-// original values. After one successful call, it does nothing.
-func (x *exactCopier) open(ctx context.Context, flat *Table) error {
-	x.mu.Lock()
-	defer x.mu.Unlock()
-	if x.isOpen {
-		return nil
-	}
-	all, err := Open(x.path, x.wholeOpts)
+// original values.
+func (x *exactCopier) open(ctx context.Context, flat *storage.Table) error {
+	all, err := storage.Open(x.Path, x.Whole)
 	if err != nil {
 		return err
 	}
 	defer all.Close()
-	x.keys, x.meanings = nil, map[string]string{}
-	opts := x.wholeOpts
+	x.meanings = map[string]string{}
+	opts := x.Whole
 	opts.Columns, opts.Matrices = nil, nil
-	for i, c := range all.columns {
-		key := exactKey{name: c.Name, columns: flatColumnIndices(c.Name, flat.columns, all.columns)}
-		if slices.ContainsFunc(key.columns, func(k int) bool { return x.padsOrTruncates(flat.columns[k]) }) {
+	for i, c := range all.Columns() {
+		key := exactKey{name: c.Name, columns: flatColumnIndices(c.Name, flat.Columns(), all.Columns())}
+		if slices.ContainsFunc(key.columns, func(k int) bool { return padsOrTruncates(x.Flat, flat.Columns()[k]) }) {
 			continue
 		}
-		key.fills = x.filledColumns(key.columns, flat.columns)
-		isSingleColumn := len(key.columns) == 1 && flat.columns[key.columns[0]].Name == c.Name
+		key.fills = filledColumns(x.Flat, key.columns, flat.Columns())
+		isSingleColumn := len(key.columns) == 1 && flat.Columns()[key.columns[0]].Name == c.Name
 		isUnchangedJSON := c.Kind == "json" && isSingleColumn && len(key.fills) == 0
 		if !isNested(c) || isUnchangedJSON {
 			continue
 		}
-		if isSingleColumn && flat.columns[key.columns[0]].Kind != "json" {
-			flatColumn := flat.columns[key.columns[0]]
+		if isSingleColumn && flat.Columns()[key.columns[0]].Kind != "json" {
+			flatColumn := flat.Columns()[key.columns[0]]
 			t, isNumeric, err := inferNumberType(ctx, all, i)
 			if err != nil {
 				return err
@@ -116,11 +81,11 @@ func (x *exactCopier) open(ctx context.Context, flat *Table) error {
 			}
 		}
 		if all.Len() != flat.Len() { // SkipBad skipped different rows in the two tables, so they cannot be joined
-			if keepsValue := isSingleColumn && flat.columns[key.columns[0]].Kind == "json" && !x.hasRichTypes; keepsValue {
+			if keepsValue := isSingleColumn && flat.Columns()[key.columns[0]].Kind == "json" && !x.HasRichTypes; keepsValue {
 				continue
 			}
 			return fault.Optionf("shards: %s: cannot copy column %q with its original type, because some rows can be read only as whole values, "+
-				"but not into batches; repair or remove the bad rows, or omit the column from Options.Columns", redact.Path(x.path), c.Name)
+				"but not into batches; repair or remove the bad rows, or omit the column from Options.Columns", redact.Path(x.Path), c.Name)
 		}
 		exact := value.Meaning{Exact: true, Key: c.Name}
 		nulls, err := inferNullHandling(ctx, all, i)
@@ -128,7 +93,7 @@ func (x *exactCopier) open(ctx context.Context, flat *Table) error {
 			return err
 		}
 		for _, k := range key.columns {
-			name := flat.columns[k].Name
+			name := flat.Columns()[k].Name
 			exact.Columns = append(exact.Columns, name)
 			member := value.ParseMeaning(x.meanings[name])
 			member.Member, member.Nulls = true, nulls(name)
@@ -138,34 +103,44 @@ func (x *exactCopier) open(ctx context.Context, flat *Table) error {
 		x.keys, opts.Columns = append(x.keys, key), append(opts.Columns, c.Name)
 	}
 	if len(x.keys) > 0 {
-		if len(x.wholeOpts.Matrices)+len(opts.Types)+len(opts.Categories) > 0 { // these options may refer to other columns
-			opts = x.wholeOpts
+		if len(x.Whole.Matrices)+len(opts.Types)+len(opts.Categories) > 0 { // these options may refer to other columns
+			opts = x.Whole
 		}
-		if x.whole, err = Open(x.path, opts); err != nil {
-			return err
-		}
+		x.whole, err = storage.Open(x.Path, opts)
 	}
-	x.isOpen = true
-	if x.whole == nil || x.epoch == nil {
-		return nil
-	}
-	return x.whole.Follow(x.epoch)
+	return err
 }
 
-// padsOrTruncates reports whether the table's options may pad or truncate the lists in column c.
-func (x *exactCopier) padsOrTruncates(c Column) bool {
-	_, padded := x.flatOpts.Pad[c.Name]
-	_, allPadded := x.flatOpts.Pad["*"]
+// Follow implements storage.OriginalsReader.
+func (x *exactCopier) Follow(epoch func(epoch, skip int) iter.Seq[batch.Step]) error {
+	if x.whole == nil {
+		return nil
+	}
+	return x.whole.Follow(epoch)
+}
+
+// Close implements storage.OriginalsReader.
+func (x *exactCopier) Close() error {
+	if x.whole == nil {
+		return nil
+	}
+	return x.whole.Close()
+}
+
+// padsOrTruncates reports whether opts may pad or truncate the lists in column c.
+func padsOrTruncates(opts storage.Options, c storage.Column) bool {
+	_, padded := opts.Pad[c.Name]
+	_, allPadded := opts.Pad["*"]
 	isList := c.Ragged() && (c.Kind == "number" || c.Kind == "bool")
-	return padded || isList && (allPadded || x.flatOpts.MaxLength > 0)
+	return padded || isList && (allPadded || opts.MaxLength > 0)
 }
 
 // filledColumns returns the columns at the given indices whose nulls are replaced through Options.Fill or FillText,
 // keyed by name.
-func (x *exactCopier) filledColumns(indices []int, columnInfo []Column) map[string]filledColumn {
+func filledColumns(opts storage.Options, indices []int, columnInfo []storage.Column) map[string]filledColumn {
 	has := func(name string) bool {
-		_, number := x.flatOpts.Fill[name]
-		_, text := x.flatOpts.FillText[name]
+		_, number := opts.Fill[name]
+		_, text := opts.FillText[name]
 		return number || text
 	}
 	fills := map[string]filledColumn{}
@@ -179,7 +154,7 @@ func (x *exactCopier) filledColumns(indices []int, columnInfo []Column) map[stri
 
 // inferNullHandling samples the first rows of a nested column to determine how the nulls in its fields should be
 // filled. The returned function maps a field's dotted path to its value.Meaning.Nulls setting.
-func inferNullHandling(ctx context.Context, table *Table, column int) (func(name string) string, error) {
+func inferNullHandling(ctx context.Context, table *storage.Table, column int) (func(name string) string, error) {
 	nulls := map[string]string{}
 	isJSON := false
 	record := func(name string, v []byte) []byte {
@@ -189,7 +164,7 @@ func inferNullHandling(ctx context.Context, table *Table, column int) (func(name
 		}
 		switch tag {
 		case value.JSON:
-			isJSON = isJSON || name == table.columns[column].Name
+			isJSON = isJSON || name == table.Columns()[column].Name
 			nulls[name] = value.NullsStay
 		case value.Null, value.Struct, value.Image, value.Decimal, value.Timestamp, value.Date, value.Time, value.Duration:
 			nulls[name] = value.NullsStay
@@ -203,10 +178,10 @@ func inferNullHandling(ctx context.Context, table *Table, column int) (func(name
 		if err != nil {
 			return nil, err
 		}
-		if table.columns[column].Kind == "json" {
+		if table.Columns()[column].Kind == "json" {
 			isJSON = true
 		} else {
-			new(value.Buffer).ReplaceFields(b.Layout.At(b.Slab, column).Data, table.columns[column].Name, record)
+			new(value.Buffer).ReplaceFields(b.Layout.At(b.Slab, column).Data, table.Columns()[column].Name, record)
 		}
 		b.Release()
 	}
@@ -220,9 +195,9 @@ func inferNullHandling(ctx context.Context, table *Table, column int) (func(name
 
 // flatColumnIndices returns the indices in flat of the columns that the top-level field key was flattened into. whole
 // lists all top-level fields, so that a field named "a.b" is not mistaken for a child of "a".
-func flatColumnIndices(key string, flat, whole []Column) (columns []int) {
+func flatColumnIndices(key string, flat, whole []storage.Column) (columns []int) {
 	for i, c := range flat {
-		isChild := strings.HasPrefix(c.Name, key+".") && !slices.ContainsFunc(whole, func(w Column) bool { return w.Name == c.Name })
+		isChild := strings.HasPrefix(c.Name, key+".") && !slices.ContainsFunc(whole, func(w storage.Column) bool { return w.Name == c.Name })
 		if c.Name == key || isChild {
 			columns = append(columns, i)
 		}
@@ -232,7 +207,7 @@ func flatColumnIndices(key string, flat, whole []Column) (columns []int) {
 
 // inferNumberType samples the first rows of a column, and reports whether it contains plain numbers rather than, for
 // example, times or decimals. If so, t is their type.
-func inferNumberType(ctx context.Context, table *Table, column int) (t batch.Type, isNumeric bool, err error) {
+func inferNumberType(ctx context.Context, table *storage.Table, column int) (t batch.Type, isNumeric bool, err error) {
 	for row := range min(table.Len(), 64) {
 		b, err := table.Read(ctx, batch.Step{Index: row, Samples: []int{row}})
 		if err != nil {
@@ -247,34 +222,18 @@ func inferNumberType(ctx context.Context, table *Table, column int) (t batch.Typ
 	return 0, false, nil
 }
 
-// follow forwards the read order given to Table.Follow to the reopened table, for prefetching. If that table is not
-// open yet, the order is applied when it opens.
-func (x *exactCopier) follow(epoch func(epoch, skip int) iter.Seq[batch.Step]) error {
-	x.mu.Lock()
-	defer x.mu.Unlock()
-	x.epoch = epoch
-	if x.whole == nil {
-		return nil
-	}
-	return x.whole.Follow(epoch)
-}
-
-func (x *exactCopier) close() error {
-	x.mu.Lock()
-	defer x.mu.Unlock()
-	if x.whole == nil {
-		return nil
-	}
-	return x.whole.Close()
-}
-
-// copy implements Writer.Copy. Along with the batch columns for step, it writes extra columns that preserve the
-// original values.
-func (x *exactCopier) copy(ctx context.Context, w *mapped.Writer, from *Table, step batch.Step) error {
-	if err := x.open(ctx, from); err != nil {
+// copyExactly implements Writer.Copy for a table with Originals. Along with the batch columns for step, it writes
+// extra columns that preserve the original values.
+func copyExactly(ctx context.Context, w *mapped.Writer, from *storage.Table, step batch.Step) error {
+	reader, err := from.Originals().Reader(func() (storage.OriginalsReader, error) {
+		x := &exactCopier{Originals: from.Originals()}
+		return x, x.open(ctx, from)
+	})
+	if err != nil {
 		return err
 	}
-	return w.CopyWith(ctx, from.rows, step, from.metadataForCopy, func(flat []batch.Column) (exact []batch.Column, err error) {
+	x := reader.(*exactCopier)
+	return w.CopyWith(ctx, from.Reader(), step, metadataForCopy(from, x.meanings), func(flat []batch.Column) (exact []batch.Column, err error) {
 		if x.whole == nil {
 			return nil, nil
 		}
@@ -284,8 +243,8 @@ func (x *exactCopier) copy(ctx context.Context, w *mapped.Writer, from *Table, s
 		}
 		defer b.Release()
 		for _, key := range x.keys {
-			i := slices.IndexFunc(x.whole.columns, func(c Column) bool { return c.Name == key.name })
-			c, err := key.buildColumn(b.Layout.At(b.Slab, i), flat, from.columns)
+			i := slices.IndexFunc(x.whole.Columns(), func(c storage.Column) bool { return c.Name == key.name })
+			c, err := key.buildColumn(b.Layout.At(b.Slab, i), flat, from.Columns())
 			if err != nil {
 				return nil, fmt.Errorf("shards: column %q: %w", key.name, err)
 			}
@@ -297,7 +256,7 @@ func (x *exactCopier) copy(ctx context.Context, w *mapped.Writer, from *Table, s
 
 // buildColumn returns a column that stores the original values in whole as tagged JSON. A row is left empty if it can
 // be recovered from the flattened columns in flat, which columnInfo describes.
-func (k exactKey) buildColumn(whole batch.Column, flat []batch.Column, columnInfo []Column) (c batch.Column, err error) {
+func (k exactKey) buildColumn(whole batch.Column, flat []batch.Column, columnInfo []storage.Column) (c batch.Column, err error) {
 	c = batch.Column{Field: batch.Field{Name: k.name + value.ExactSuffix, Type: batch.Uint8, Shape: []int{-1}}, Rows: whole.Rows, Offsets: []int32{0}}
 	for row := range whole.Rows {
 		if v := k.fillNulls(whole.Row(row).Data, flat, columnInfo, row); !k.isRecoverable(v, flat, columnInfo, row) {
@@ -323,7 +282,7 @@ func (k exactKey) buildColumn(whole batch.Column, flat []batch.Column, columnInf
 
 // fillNulls returns the encoded value v with its null fields replaced by their fill values, matching the rows that
 // Python reads. The fill values are taken from the given row of the flattened columns in flat.
-func (k exactKey) fillNulls(v []byte, flat []batch.Column, columnInfo []Column, row int) []byte {
+func (k exactKey) fillNulls(v []byte, flat []batch.Column, columnInfo []storage.Column, row int) []byte {
 	if len(k.fills) == 0 {
 		return v
 	}
@@ -348,7 +307,7 @@ func (k exactKey) fillNulls(v []byte, flat []batch.Column, columnInfo []Column, 
 
 // isRecoverable reports whether the original value v can be recovered exactly from the given row of the flattened
 // columns in flat, so that it need not be stored separately.
-func (k exactKey) isRecoverable(v []byte, flat []batch.Column, columnInfo []Column, row int) bool {
+func (k exactKey) isRecoverable(v []byte, flat []batch.Column, columnInfo []storage.Column, row int) bool {
 	if null, _ := value.IsNull(v); null {
 		_, isFilled := k.fills[k.name]
 		return !isFilled

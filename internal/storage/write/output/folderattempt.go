@@ -11,7 +11,7 @@ import (
 	"github.com/shardfeed/shardfeed/internal/files/atomicdir"
 	"github.com/shardfeed/shardfeed/internal/files/disk"
 	"github.com/shardfeed/shardfeed/internal/files/slashpath"
-	"github.com/shardfeed/shardfeed/internal/storage"
+	"github.com/shardfeed/shardfeed/internal/storage/write"
 )
 
 // folderAttempt implements Attempt on a file system. Segments stay in the directories where they were written until
@@ -271,7 +271,7 @@ func (a *folderAttempt) join(receipt []byte) error {
 	}
 	joined := atomicdir.Dir{Name: slashpath.Join(a.dir, joinedName)}
 	for table, dirs := range tables {
-		if err := storage.Join(slashpath.Join(joined.Name, table), dirs...); err != nil {
+		if err := write.Join(slashpath.Join(joined.Name, table), dirs...); err != nil {
 			return err
 		}
 	}

@@ -1,4 +1,5 @@
-package storage
+// Package verify reads every file of a dataset, and reports those that are corrupt or that disagree with the others.
+package verify
 
 import (
 	"context"
@@ -10,6 +11,7 @@ import (
 	"github.com/shardfeed/shardfeed/internal/files/inflight"
 	"github.com/shardfeed/shardfeed/internal/files/slashpath"
 	"github.com/shardfeed/shardfeed/internal/remote/redact"
+	"github.com/shardfeed/shardfeed/internal/storage"
 	"github.com/shardfeed/shardfeed/internal/storage/columns/schema"
 	"github.com/shardfeed/shardfeed/internal/storage/discover"
 	"github.com/shardfeed/shardfeed/internal/storage/format"
@@ -35,13 +37,13 @@ func (p Problem) String() string {
 	return fmt.Sprintf("%s: record batch %d: %v", p.File, p.Batch, p.Err)
 }
 
-// Verified counts the files and rows that Verify has read.
-type Verified struct{ Files, Bad, Rows int }
+// Totals counts the files and rows that Dataset has read.
+type Totals struct{ Files, Bad, Rows int }
 
-// Verify implements shards.Verify. It uses Options.Warn and the options that select files and control decoding.
+// Dataset implements shards.Verify. It uses Options.Warn and the options that select files and control decoding.
 // It reads all splits and configs, unless the options select specific ones.
-func Verify(path string, opts Options, decode func(image []byte) error, report func(Problem)) (sum Verified, err error) {
-	opts = opts.withDefaults()
+func Dataset(path string, opts storage.Options, decode func(image []byte) error, report func(Problem)) (sum Totals, err error) {
+	opts = opts.WithDefaults()
 	if opts.Context, err = inflight.With(opts.Context); err != nil {
 		return sum, err
 	}
@@ -54,7 +56,7 @@ func Verify(path string, opts Options, decode func(image []byte) error, report f
 		isBad[p.File] = true
 		report(p)
 	}
-	discoverOpts := opts.discoverOptions()
+	discoverOpts := opts.DiscoverOptions()
 	discoverOpts.Verifying = true
 	all, err := discover.FindAll(ctx, path, discoverOpts)
 	for _, found := range all {
@@ -64,7 +66,7 @@ func Verify(path string, opts Options, decode func(image []byte) error, report f
 			}
 			break
 		}
-		v := verifySubset(ctx, redact.Path(path), found, opts.cacheOptionsFor(found).Format, decode, record)
+		v := verifySubset(ctx, redact.Path(path), found, opts.CacheOptionsFor(found).Format, decode, record)
 		for _, doubt := range found.Doubts {
 			v.Bad++
 			report(newFileProblem(redact.Path(path), doubt))
@@ -81,7 +83,7 @@ func Verify(path string, opts Options, decode func(image []byte) error, report f
 			v.Files, v.Bad = v.Files+1, v.Bad+1
 			report(newArrowProblem(path, err))
 		}
-		sum = Verified{sum.Files + v.Files, sum.Bad + v.Bad, sum.Rows + v.Rows}
+		sum = Totals{sum.Files + v.Files, sum.Bad + v.Bad, sum.Rows + v.Rows}
 	}
 	for _, message := range warnings() {
 		if file, ok := format.ParseMismatch(message); ok && !isBad[file] {
@@ -95,7 +97,7 @@ func Verify(path string, opts Options, decode func(image []byte) error, report f
 }
 
 // verifySubset verifies the files of one dataset config (subset), and calls report for each problem.
-func verifySubset(ctx context.Context, path string, found *discover.Found, opts format.Options, decode func([]byte) error, report func(Problem)) Verified {
+func verifySubset(ctx context.Context, path string, found *discover.Found, opts format.Options, decode func([]byte) error, report func(Problem)) Totals {
 	names := found.Shards
 	if names == nil {
 		return verifyWithInference(ctx, path, found.Format, &format.Set{Files: found.Files, Options: opts}, decode, report)
@@ -104,7 +106,7 @@ func verifySubset(ctx context.Context, path string, found *discover.Found, opts 
 	for i, f := range found.Files {
 		files[f.Name] = found.Files[i : i+1]
 	}
-	v := Verified{Files: len(names)}
+	v := Totals{Files: len(names)}
 	reportBad := func(name string, err error) {
 		v.Bad++
 		report(newArrowProblem(name, err))

@@ -1,4 +1,4 @@
-package storage
+package verify
 
 import (
 	"context"
@@ -21,7 +21,7 @@ import (
 
 // verifyWithInference is like verifyByDecoding. If files that contain JSON fail, it infers a schema from all rows and
 // tries again, as Open does, because the rows may simply differ in structure.
-func verifyWithInference(ctx context.Context, path string, f *format.Format, set *format.Set, decodeImage func([]byte) error, report func(Problem)) Verified {
+func verifyWithInference(ctx context.Context, path string, f *format.Format, set *format.Set, decodeImage func([]byte) error, report func(Problem)) Totals {
 	if f.HasJSON(set.Files) {
 		first, warnings := format.CollectWarnings(ctx)
 		if v := verifyByDecoding(first, path, f, set, decodeImage, func(Problem) {}); v.Bad == 0 {
@@ -33,7 +33,7 @@ func verifyWithInference(ctx context.Context, path string, f *format.Format, set
 		plan, err := json.NewPlan(ctx, f, *set, nil)
 		if plan == nil && errors.Is(err, format.ErrInColumn) {
 			report(newFileProblem(path, err))
-			return Verified{Files: len(set.Files), Bad: 1}
+			return Totals{Files: len(set.Files), Bad: 1}
 		}
 		set = &format.Set{Files: set.Files, Options: set.Options, Mode: format.Mode{Plan: plan}}
 	}
@@ -42,13 +42,13 @@ func verifyWithInference(ctx context.Context, path string, f *format.Format, set
 
 // verifier counts files and rows, and reports each problem once.
 type verifier struct {
-	Verified
+	Totals
 	report func(Problem)
 	seen   map[string]bool // the error messages already reported
 }
 
 func newVerifier(files int, report func(Problem)) *verifier {
-	return &verifier{Verified{Files: files}, report, map[string]bool{}}
+	return &verifier{Totals{Files: files}, report, map[string]bool{}}
 }
 
 func (v *verifier) reportBad(name string, err error) {
@@ -61,7 +61,7 @@ func (v *verifier) reportBad(name string, err error) {
 
 // verifyByDecoding verifies files that cannot be memory-mapped by decoding all their rows. It calls report for each
 // problem.
-func verifyByDecoding(ctx context.Context, path string, f *format.Format, set *format.Set, decodeImage func([]byte) error, report func(Problem)) Verified {
+func verifyByDecoding(ctx context.Context, path string, f *format.Format, set *format.Set, decodeImage func([]byte) error, report func(Problem)) Totals {
 	files := set.Files
 	v := newVerifier(len(files), report)
 	open := func(files ...source.File) ([]format.Part, error) {
@@ -76,7 +76,7 @@ func verifyByDecoding(ctx context.Context, path string, f *format.Format, set *f
 		files = source.Filter(files, func(file *source.File) bool { return !discover.IsUnexpectedlyEmpty(*file) })
 	}
 	if len(files) == 0 {
-		return v.Verified
+		return v.Totals
 	}
 	emptyFiles := v.Bad
 	parts, err := open(files...)
@@ -98,7 +98,7 @@ func verifyByDecoding(ctx context.Context, path string, f *format.Format, set *f
 		}
 	}
 	v.verifyParts(ctx, path, parts, set.Choice, decodeImage)
-	return v.Verified
+	return v.Totals
 }
 
 // partResult is the outcome of decoding one part.

@@ -1,10 +1,11 @@
-package storage
+package write
 
 import (
 	"context"
 	"slices"
 
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/storage"
 	"github.com/shardfeed/shardfeed/internal/storage/write/typed"
 	"github.com/shardfeed/shardfeed/internal/value"
 	"github.com/shardfeed/shardfeed/internal/value/coltype"
@@ -14,7 +15,7 @@ import (
 //
 // Plain keys come from the table's own batches. For all others, it opens the files again with Options.Whole.
 type TypedReader struct {
-	flat, whole *Table // either may be nil
+	flat, whole *storage.Table // either may be nil
 	keys        []typedKey
 }
 
@@ -26,21 +27,21 @@ type typedKey struct {
 	isClassImage bool         // the dataset stores its images in one directory per class
 }
 
-// TypedReader returns a reader for the table, which the caller must close. It returns nil if the table's options modify
+// NewTypedReader returns a reader for t, which the caller must close. It returns nil if the table's options modify
 // nested values or times in batches, or select individual struct fields. In that case, use [Writer.Copy], which
 // preserves both the batches and the original rows.
-func (t *Table) TypedReader() (_ *TypedReader, err error) {
+func NewTypedReader(t *storage.Table) (_ *TypedReader, err error) {
 	r := &TypedReader{flat: t}
-	if t.exact == nil {
-		for i, declared := range Declare(t.columns, t.categories) {
-			r.addKey(typedKey{declared: declared, column: i, isClassImage: t.byClass})
+	x := t.Originals()
+	if x == nil {
+		for i, declared := range Declare(t.Columns(), t.Categories()) {
+			r.addKey(typedKey{declared: declared, column: i, isClassImage: t.ByClass()})
 		}
 		return r, nil
 	}
-	x := t.exact
-	opts := x.wholeOpts
+	opts := x.Whole
 	opts.ImageNames = true
-	if r.whole, err = Open(x.path, opts); err != nil {
+	if r.whole, err = storage.Open(x.Path, opts); err != nil {
 		return nil, err
 	}
 	if r.whole.Len() != t.Len() {
@@ -66,14 +67,14 @@ func (t *Table) TypedReader() (_ *TypedReader, err error) {
 			return nil, err
 		}
 		opts.Columns = names
-		r.whole, err = Open(x.path, opts)
+		r.whole, err = storage.Open(x.Path, opts)
 	}
 	if err != nil {
 		return nil, err
 	}
 	for i := range r.keys {
 		if key := &r.keys[i]; key.isWhole {
-			key.column = columnIndex(r.whole.columns, key.declared.Name)
+			key.column = columnIndex(r.whole.Columns(), key.declared.Name)
 		}
 	}
 	return r, nil
@@ -83,24 +84,24 @@ func (r *TypedReader) addKey(key typedKey) {
 	if slices.Contains(r.flat.PandasIndex(), key.declared.Name) {
 		key.declared.Facts |= coltype.Index
 	}
-	key.declared.Hash = r.flat.traits.Encodings[key.declared.Name].Hash()
+	key.declared.Hash = r.flat.Traits().Encodings[key.declared.Name].Hash()
 	r.keys = append(r.keys, key)
 }
 
 // AddHiddenKeys adds the keys that appear in rows but not in batches, such as a JSON key that is always null. A reader
 // of nested values already includes them. Call it once, before Tables and Read.
 func (r *TypedReader) AddHiddenKeys() (err error) {
-	if r.flat == nil || r.flat.openWhole == nil {
+	if r.flat == nil || r.flat.Originals() != nil {
 		return nil
 	}
-	if r.whole, err = r.flat.openWhole(); err != nil {
+	if r.whole, err = r.flat.OpenWithHiddenKeys(); r.whole == nil {
 		return err
 	}
-	if r.whole.Len() != r.flat.Len() || len(r.whole.columns) == len(r.keys) { // SkipBad may skip different rows in the two tables
+	if r.whole.Len() != r.flat.Len() || len(r.whole.Columns()) == len(r.keys) { // SkipBad may skip different rows in the two tables
 		return r.Close()
 	}
-	for i, c := range r.whole.columns {
-		if columnIndex(r.flat.columns, c.Name) < 0 {
+	for i, c := range r.whole.Columns() {
+		if columnIndex(r.flat.Columns(), c.Name) < 0 {
 			hidden := coltype.Type{Base: coltype.Base{Name: c.Name}, Facts: coltype.Hidden}
 			r.keys = slices.Insert(r.keys, min(i, len(r.keys)), typedKey{declared: hidden, isWhole: true, column: i})
 		}
@@ -108,31 +109,31 @@ func (r *TypedReader) AddHiddenKeys() (err error) {
 	return nil
 }
 
-func columnIndex(columns []Column, name string) int {
-	return slices.IndexFunc(columns, func(c Column) bool { return c.Name == name })
+func columnIndex(columns []storage.Column, name string) int {
+	return slices.IndexFunc(columns, func(c storage.Column) bool { return c.Name == name })
 }
 
 // hasFlattenedFields reports whether any column of r.whole is an individual struct field rather than a top-level
 // value.
 func (r *TypedReader) hasFlattenedFields() bool {
 	paths := r.whole.Paths()
-	return slices.ContainsFunc(r.whole.columns, func(c Column) bool { return paths[c.Name] != nil })
+	return slices.ContainsFunc(r.whole.Columns(), func(c storage.Column) bool { return paths[c.Name] != nil })
 }
 
 // chooseKeys populates r.keys, deciding for each top-level field whether to read it from r.flat or r.whole. It
 // returns false if the table's options fill, pad or truncate a nested field, which TypedReader does not support.
-func (r *TypedReader) chooseKeys(x *exactCopier) bool {
-	flat, whole := r.flat.columns, r.whole.columns
-	hasImages := slices.ContainsFunc(flat, func(c Column) bool { return c.Kind == "image" }) // avoid decoding images in both tables
+func (r *TypedReader) chooseKeys(x *storage.Originals) bool {
+	flat, whole := r.flat.Columns(), r.whole.Columns()
+	hasImages := slices.ContainsFunc(flat, func(c storage.Column) bool { return c.Kind == "image" }) // avoid decoding images in both tables
 	inFiles := func() []coltype.Type {
-		if x.hasRichTypes { // the schema declares the types, so no rows have to be decoded
-			return declaredForColumns(x.path, x.wholeOpts, whole)
+		if x.HasRichTypes { // the schema declares the types, so no rows have to be decoded
+			return declaredForColumns(x.Path, x.Whole, whole)
 		}
-		return DeclaredInFiles(x.path, x.wholeOpts)
+		return DeclaredInFiles(x.Path, x.Whole)
 	}
-	for i, declared := range Declare(whole, r.flat.categories, inFiles) {
+	for i, declared := range Declare(whole, r.flat.Categories(), inFiles) {
 		indices := flatColumnIndices(declared.Name, flat, whole)
-		isChanged := len(x.filledColumns(indices, flat)) > 0 || slices.ContainsFunc(indices, func(k int) bool { return x.padsOrTruncates(flat[k]) })
+		isChanged := len(filledColumns(x.Flat, indices, flat)) > 0 || slices.ContainsFunc(indices, func(k int) bool { return padsOrTruncates(x.Flat, flat[k]) })
 		key := typedKey{declared: declared, column: columnIndex(flat, declared.Name)}
 		isPlain := !isNested(whole[i]) && key.column >= 0 && declared.Kind != coltype.Null
 		isImage := key.column >= 0 && flat[key.column].Kind == "image"
@@ -148,23 +149,23 @@ func (r *TypedReader) chooseKeys(x *exactCopier) bool {
 	return true
 }
 
-// Tables returns the tables that Read reads, for [Table.Follow].
-func (r *TypedReader) Tables() []*Table {
-	return slices.DeleteFunc([]*Table{r.flat, r.whole}, func(t *Table) bool { return t == nil })
+// Tables returns the tables that Read reads, for [storage.Table.Follow].
+func (r *TypedReader) Tables() []*storage.Table {
+	return slices.DeleteFunc([]*storage.Table{r.flat, r.whole}, func(t *storage.Table) bool { return t == nil })
 }
 
 // Read calls use with the rows step.Samples. They are valid until it returns.
 func (r *TypedReader) Read(ctx context.Context, step batch.Step, use func(typed.Rows) error) error {
 	rows := typed.Rows{Len: len(step.Samples), Columns: make([]typed.Column, len(r.keys))}
 	if r.flat != nil {
-		b, nulls, err := r.flat.rows.ReadNulls(ctx, step)
+		b, nulls, err := r.flat.Reader().ReadNulls(ctx, step)
 		if err != nil {
 			return err
 		}
 		defer b.Release()
 		for i := range r.keys {
 			if key := &r.keys[i]; !key.isWhole {
-				p := typed.Piece{Column: b.Layout.At(b.Slab, key.column), Kind: r.flat.columns[key.column].Kind}
+				p := typed.Piece{Column: b.Layout.At(b.Slab, key.column), Kind: r.flat.Columns()[key.column].Kind}
 				if nulls != nil {
 					p.Null, p.NullValues = nulls[key.column].Rows, nulls[key.column].Values
 				}

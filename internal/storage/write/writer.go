@@ -1,16 +1,21 @@
-package storage
+// Package write writes shards, and copies the rows of tables into them. Its subpackage typed chooses and stores column
+// types, upload sends shards to object storage, and output divides a job into parts that can be retried.
+package write
 
 import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/files/disk"
 	"github.com/shardfeed/shardfeed/internal/files/slashpath"
+	"github.com/shardfeed/shardfeed/internal/storage"
 	"github.com/shardfeed/shardfeed/internal/storage/format/ipcfile"
 	"github.com/shardfeed/shardfeed/internal/storage/mapped"
 	"github.com/shardfeed/shardfeed/internal/storage/write/upload"
+	"github.com/shardfeed/shardfeed/internal/value"
 )
 
 // WriterConfig mirrors shards.WriterConfig, which documents the fields that both have.
@@ -83,14 +88,14 @@ func (w *Writer) WriteNulls(columns []batch.Column, null [][]bool) error {
 func (w *Writer) WriteBatch(b *batch.Batch) error { return w.shards.WriteBatch(b) }
 
 // Copy implements shards.Writer.Copy.
-func (w *Writer) Copy(ctx context.Context, from *Table, step batch.Step) error {
-	if err := w.shards.RecordFormats(from.rows.Fields(), from.traits); err != nil {
+func (w *Writer) Copy(ctx context.Context, from *storage.Table, step batch.Step) error {
+	if err := w.shards.RecordFormats(from.Reader().Fields(), from.Traits()); err != nil {
 		return err
 	}
-	if from.exact != nil {
-		return from.exact.copy(ctx, w.shards, from, step)
+	if from.Originals() != nil {
+		return copyExactly(ctx, w.shards, from, step)
 	}
-	return w.shards.CopyWith(ctx, from.rows, step, from.metadataForCopy, nil)
+	return w.shards.CopyWith(ctx, from.Reader(), step, metadataForCopy(from, nil), nil)
 }
 
 // Close implements shards.Writer.Close.
@@ -137,4 +142,22 @@ func (w *Writer) Abort() error {
 	}
 	w.upload = nil
 	return err
+}
+
+// metadataForCopy returns a function for the per-column metadata (WriterConfig.Meanings) that a copy of t needs. It adds
+// the time units to exact, which describes the original types.
+func metadataForCopy(t *storage.Table, exact map[string]string) func() (map[string]string, error) {
+	return func() (map[string]string, error) {
+		units, meanings := t.Traits().Units, map[string]string{}
+		maps.Copy(meanings, exact)
+		for _, c := range t.Columns() {
+			canHoldTimes := c.Kind == "number" && (c.Type == batch.Int32 || c.Type == batch.Int64)
+			if units[c.Name] != 0 && canHoldTimes {
+				m := value.ParseMeaning(meanings[c.Name])
+				m.Unit = units[c.Name]
+				meanings[c.Name] = m.String()
+			}
+		}
+		return meanings, nil
+	}
 }

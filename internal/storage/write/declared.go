@@ -1,7 +1,6 @@
-package storage
+package write
 
 import (
-	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -10,7 +9,7 @@ import (
 	"github.com/shardfeed/shardfeed/internal/base/fault"
 	"github.com/shardfeed/shardfeed/internal/files/disk"
 	"github.com/shardfeed/shardfeed/internal/remote/redact"
-	"github.com/shardfeed/shardfeed/internal/storage/scan"
+	"github.com/shardfeed/shardfeed/internal/storage"
 	"github.com/shardfeed/shardfeed/internal/storage/write/typed"
 	"github.com/shardfeed/shardfeed/internal/value/coltype"
 )
@@ -21,7 +20,7 @@ import (
 // Such columns do not describe the types inside nested values, or whether binary values are UUIDs. If that information
 // is needed, Declare calls each function in inFiles, which must return [DeclaredInFiles] for one path of the table.
 // The first result that contains a key determines its type.
-func Declare(columns []Column, classes map[string][]string, inFiles ...func() []coltype.Type) []coltype.Type {
+func Declare(columns []storage.Column, classes map[string][]string, inFiles ...func() []coltype.Type) []coltype.Type {
 	types := make([]coltype.Type, len(columns))
 	for i, c := range columns {
 		if c.Classes == nil {
@@ -29,8 +28,8 @@ func Declare(columns []Column, classes map[string][]string, inFiles ...func() []
 		}
 		types[i] = typed.Declare(c.Field, c.Kind, c.Classes)
 	}
-	mayBeNull := func(c Column) bool { return c.Kind == "number" && c.Type == batch.Float64 && len(c.Shape) == 0 }
-	if !slices.ContainsFunc(columns, func(c Column) bool { return isNested(c) || mayBeNull(c) || c.Kind == "binary" }) {
+	mayBeNull := func(c storage.Column) bool { return c.Kind == "number" && c.Type == batch.Float64 && len(c.Shape) == 0 }
+	if !slices.ContainsFunc(columns, func(c storage.Column) bool { return isNested(c) || mayBeNull(c) || c.Kind == "binary" }) {
 		return types
 	}
 	isKnown := make([]bool, len(columns))
@@ -51,7 +50,7 @@ func Declare(columns []Column, classes map[string][]string, inFiles ...func() []
 	return types
 }
 
-func isNested(c Column) bool { return c.Kind == "value" || c.Kind == "json" }
+func isNested(c storage.Column) bool { return c.Kind == "value" || c.Kind == "json" }
 
 // dropConflictingNotes recursively clears the metadata of t, such as class names, wherever other has different
 // metadata.
@@ -76,34 +75,34 @@ func dropConflictingNotes(t, other *coltype.Type) {
 // For Arrow and Parquet, the types come from the schema. For other formats, the batch columns of the first rows
 // determine which values are JSON and which numbers are floats. If the file cannot be read twice, such as a pipe,
 // the result is nil. That is not an error, because each value also carries its own type.
-func DeclaredInFiles(path string, opts Options) []coltype.Type {
+func DeclaredInFiles(path string, opts storage.Options) []coltype.Type {
 	if disk.IsPipe(path) {
 		return nil
 	}
-	warn, subject := opts.withDefaults().Warn, "which types the files of "+redact.Path(path)+" declare"
-	opts = opts.forDeclaredTypes()
-	whole, err := OpenStream(path, opts)
+	warn, subject := opts.WithDefaults().Warn, "which types the files of "+redact.Path(path)+" declare"
+	opts = opts.ForDeclaredTypes()
+	whole, err := storage.OpenStream(path, opts)
 	if err != nil {
 		fault.WarnIfUnchecked(warn, subject, err)
 		return nil
 	}
 	defer whole.Close()
-	types, err := whole.inner.DeclaredTypes()
+	types, err := whole.DeclaredTypes()
 	fault.WarnIfUnchecked(warn, subject, err)
-	if err != nil || whole.head == nil || declaresAll(types, whole.head.columns) {
+	if err != nil || whole.Head() == nil || declaresAll(types, whole.Head().Columns()) {
 		return types
 	}
 	opts.Whole = false
-	flat, err := OpenStream(path, opts)
+	flat, err := storage.OpenStream(path, opts)
 	if err != nil {
 		fault.WarnIfUnchecked(warn, subject, err)
 		return types
 	}
 	defer flat.Close()
 	units := flat.TimeUnits()
-	for _, key := range whole.head.columns {
-		if coltype.Find(types, key.Name, 0) == nil && flat.head != nil {
-			types = append(types, inferKeyType(key.Name, flat.head.columns, flatColumnIndices(key.Name, flat.head.columns, whole.head.columns), units))
+	for _, key := range whole.Head().Columns() {
+		if coltype.Find(types, key.Name, 0) == nil && flat.Head() != nil {
+			types = append(types, inferKeyType(key.Name, flat.Head().Columns(), flatColumnIndices(key.Name, flat.Head().Columns(), whole.Head().Columns()), units))
 		}
 	}
 	return types
@@ -111,13 +110,13 @@ func DeclaredInFiles(path string, opts Options) []coltype.Type {
 
 // declaredForColumns is DeclaredInFiles for a caller that knows the dataset's columns. If the first file's schema
 // declares them all, it decodes no rows.
-func declaredForColumns(path string, opts Options, columns []Column) []coltype.Type {
+func declaredForColumns(path string, opts storage.Options, columns []storage.Column) []coltype.Type {
 	if disk.IsPipe(path) {
 		return nil
 	}
-	if s, err := newStream(path, opts.forDeclaredTypes(), forStream, scan.Config{NoHead: true}); err == nil { // else DeclaredInFiles reports it
+	if s, err := storage.OpenSchema(path, opts.ForDeclaredTypes()); err == nil { // else DeclaredInFiles reports it
 		defer s.Close()
-		if types, err := s.inner.DeclaredTypes(); err == nil && declaresAll(types, columns) { // else DeclaredInFiles reports it
+		if types, err := s.DeclaredTypes(); err == nil && declaresAll(types, columns) { // else DeclaredInFiles reports it
 			return types
 		}
 	}
@@ -125,7 +124,7 @@ func declaredForColumns(path string, opts Options, columns []Column) []coltype.T
 }
 
 // declaresAll reports whether types has an entry for each of the columns.
-func declaresAll(types []coltype.Type, columns []Column) bool {
+func declaresAll(types []coltype.Type, columns []storage.Column) bool {
 	for i, c := range columns {
 		if coltype.Find(types, c.Name, i) == nil {
 			return false
@@ -134,19 +133,9 @@ func declaresAll(types []coltype.Type, columns []Column) bool {
 	return true
 }
 
-// forDeclaredTypes returns the options that read the files' keys unchanged, and without warnings or callbacks.
-func (o Options) forDeclaredTypes() Options {
-	o.Whole, o.Nulls, o.Checksums = true, true, false
-	o.Matrices, o.Fill, o.FillText, o.Pad, o.Categories, o.MaxLength = nil, nil, nil, nil, nil, 0
-	o.Alloc, o.Unread, o.Progress, o.Skipped, o.Warn = nil, nil, nil, nil, func(string) {}
-	o.Types = maps.Clone(o.Types)
-	maps.DeleteFunc(o.Types, func(_, name string) bool { return name == "category" })
-	return o
-}
-
 // inferKeyType reconstructs the possibly nested type of the top-level field key from its flattened columns. indices
 // lists the positions of those columns in flat, and units maps column names to time units.
-func inferKeyType(key string, flat []Column, indices []int, units map[string]time.Duration) coltype.Type {
+func inferKeyType(key string, flat []storage.Column, indices []int, units map[string]time.Duration) coltype.Type {
 	root := coltype.Type{Base: coltype.Base{Name: key}}
 	if len(indices) == 0 {
 		root.Facts = coltype.Hidden
