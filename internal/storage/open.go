@@ -2,6 +2,7 @@ package storage
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"slices"
@@ -10,13 +11,13 @@ import (
 	"github.com/shardfeed/shardfeed/internal/files/cachedir"
 	"github.com/shardfeed/shardfeed/internal/files/inflight"
 	"github.com/shardfeed/shardfeed/internal/remote/redact"
+	"github.com/shardfeed/shardfeed/internal/rows/traits"
 	"github.com/shardfeed/shardfeed/internal/storage/cache"
+	"github.com/shardfeed/shardfeed/internal/storage/cache/filecopy"
+	"github.com/shardfeed/shardfeed/internal/storage/columns/histogram"
 	"github.com/shardfeed/shardfeed/internal/storage/columns/schema"
 	"github.com/shardfeed/shardfeed/internal/storage/discover"
 	"github.com/shardfeed/shardfeed/internal/storage/format"
-	"github.com/shardfeed/shardfeed/internal/storage/format/arrow"
-	"github.com/shardfeed/shardfeed/internal/storage/format/ipcfile"
-	"github.com/shardfeed/shardfeed/internal/storage/index/manifest"
 	"github.com/shardfeed/shardfeed/internal/storage/mapped"
 	"github.com/shardfeed/shardfeed/internal/storage/source"
 )
@@ -181,77 +182,68 @@ func (o *Options) prepareRemoteAccess() error {
 	return err
 }
 
-// mapOrDecode memory-maps the dataset's files, or decodes them into the cache if they cannot be mapped. path is used
-// only in messages and metadata.
-func mapOrDecode(path string, found *discover.Found, opts Options) (mapped.Reader, error) {
-	names := found.Shards
-	if names == nil {
-		return cache.Open(opts.Context, path, found.Format, found.Files, opts.CacheOptionsFor(found))
-	}
-	if err := errors.Join(found.Manifests.CheckComplete(names)...); err != nil {
-		return nil, err
-	}
-	lost := found.LostShards()
-	present := slices.DeleteFunc(slices.Clone(names), func(name string) bool { _, ok := lost[name]; return ok })
-	local := mapped.Files{Names: present, Indexes: found.Manifests, Partial: true}
-	if opts.Whole {
-		local.Prepare = func(file *ipcfile.File) error {
-			index, _ := found.Manifests.ForFile(file.Name)
-			return arrow.KeepWhole(file, opts.readOptions().WholeColumns(), index != nil, opts.ImageNames)
-		}
-	}
-	t, err := mapped.Open(opts.Context, local, opts.readOptions())
-	if err == nil {
-		t.AllowCopy(opts.Context, cachedir.Rows{Cache: opts.Cache, Limit: opts.CacheSize, Source: cachedir.Absolute(path)})
-		rows, err := addDecodedColumns(t, path, found.LookUp(present), opts)
-		if err != nil || len(lost) == 0 {
-			return rows, err
-		}
-		return cache.WithLostShards(rows, names, lost), nil
-	}
-	if !errors.Is(err, ipcfile.ErrEncoding) || opts.Checksums {
-		return nil, err
-	}
-	// At least one file is compressed, or has types that cannot be read in place. Files with a checksum were written
-	// by this package, so in their case this indicates corruption.
-	if index, _ := found.Manifests.ForFile(names[0]); index != nil && index.Version == manifest.VersionPlain && !errors.Is(err, mapped.ErrMixedTypes) {
-		return nil, err
-	}
-	f, files, err := discover.DetectFormat(opts.Context, path, found.Files, opts.cacheOptions().Format)
-	if err != nil {
-		return nil, err
-	}
-	decoding := opts.cacheOptions()
-	decoding.Format.ImageNames = opts.ImageNames
-	return cache.Open(opts.Context, path, f, files, decoding)
+// SplitError is returned by [Open] when a dataset has several splits, such as training and test data, and none was
+// selected.
+type SplitError struct {
+	Path string
+	// Splits maps each split name, such as "train", "test" or "validation", to the path that opens it.
+	// Options.Split accepts the same names.
+	Splits map[string]string
 }
 
-// addDecodedColumns returns a reader that combines the memory-mapped columns of t with any remaining columns, which
-// it decodes from files. On error, it closes t.
-func addDecodedColumns(t *mapped.Table, path string, files []source.File, opts Options) (mapped.Reader, error) {
-	rest, ok := t.DecodedSelection()
-	if !ok {
-		return t, nil
+// Error names the splits and their paths.
+func (e *SplitError) Error() string { return (*discover.SplitError)(e).Error() }
+
+// joinRunIfModTimeUnknown reports whether the dataset is on a mount that does not provide real modification times. A
+// file may then have changed unnoticed, so o is configured to share cached rows only with the processes that
+// have the dataset open at the same time. Call leave when the table is closed.
+func (o *Options) joinRunIfModTimeUnknown(path string, found *discover.Found) (isUnknown bool, leave func()) {
+	if !source.HasUnknownTime(o.Context, found.FirstFileName()) {
+		return false, func() {}
 	}
-	decoding := opts.cacheOptions()
-	decoding.Format.ImageNames = opts.ImageNames
-	decoding.Read = mapped.Options{Selection: rest}
-	decoded, err := cache.Open(opts.Context, path, arrow.Format, files, decoding)
-	if err != nil {
-		return nil, errors.Join(err, t.Close())
-	}
-	joined, err := mapped.Join(t, decoded)
-	if err != nil {
-		return nil, errors.Join(err, joined.Close())
-	}
-	return joined, nil
+	o.run, leave = cachedir.JoinRun(o.Cache, o.CacheSize, cachedir.Absolute(path))
+	return true, leave
 }
 
-// lazyReader returns the *cache.Lazy that underlies rows. ok is false if no columns are decoded on demand.
-func lazyReader(rows mapped.Reader) (_ *cache.Lazy, ok bool) {
-	if joined, ok := rows.(*mapped.Joined); ok {
-		rows = joined.Decoded
+// useBucketCopies applies filecopy.Use to o.Context.
+func (o *Options) useBucketCopies(path string, found *discover.Found, mode openMode) (release func()) {
+	o.Context, release = filecopy.Use(o.Context, path, found, filecopy.Options{
+		Cache: o.Cache, CacheSize: o.CacheSize, Tokens: o.Tokens, IsStreaming: mode == forStream, IsIndexing: mode == forIndex,
+	})
+	return release
+}
+
+// OpenPart returns an in-memory table with a copy of the rows of part. It is used by package shards/records.
+func OpenPart(part format.Part, opts Options) (*Table, error) {
+	opts = opts.WithDefaults()
+	if opts.Whole || opts.retypeOptions().Any() {
+		return nil, fault.Optionf("shards: %s: Options.Whole and category columns are not supported for in-memory data; "+
+			"write the rows to a file, and open that file instead", part.Name)
 	}
-	lazy, ok := rows.(*cache.Lazy)
-	return lazy, ok
+	if err := cmp.Or(opts.checkHashTypes(), opts.checkTimeTypes()); err != nil {
+		return nil, err
+	}
+	hashes, _ := opts.splitTypes()
+	part = opts.timeUnits().Part(hashes.Part(part))
+	rows, types, err := cache.DecodeInMemory(opts.Context, part, nil, opts.readOptions())
+	if needsFloat, ok := errors.AsType[*mapped.NeedsFloat](err); ok {
+		opts.Warn(floatConversionWarning(needsFloat.Columns))
+		rows, types, err = cache.DecodeInMemory(opts.Context, part, needsFloat.Columns, opts.readOptions())
+	}
+	if err != nil {
+		return nil, err
+	}
+	t := &Table{
+		traits:         opts.buildTraits("arrow", types, traits.Traits{}),
+		unpin:          func() {},
+		findLoss:       cache.WrapIfLost,
+		origin:         func() Origin { return Origin{Options: opts.describe()} },
+		locate:         cache.NewLocator(rows),
+		files:          new(discover.Found).FileSizes(),
+		maxLength:      opts.MaxLength,
+		loadHistograms: func(context.Context) ([]histogram.Shard, error) { return nil, nil },
+	}
+	t.setColumnTraits(rows)
+	t.setRows(rows)
+	return t, nil
 }

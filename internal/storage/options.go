@@ -4,11 +4,14 @@ import (
 	"context"
 	"log/slog"
 	"maps"
+	"reflect"
 	"slices"
 	"strings"
 	"time"
 
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/encoding/stabletext"
+	"github.com/shardfeed/shardfeed/internal/remote/redact"
 	"github.com/shardfeed/shardfeed/internal/rows/skipping"
 	"github.com/shardfeed/shardfeed/internal/storage/cache"
 	"github.com/shardfeed/shardfeed/internal/storage/columns/schema"
@@ -234,4 +237,68 @@ func (o Options) cacheOptions() cache.Options {
 			}
 		},
 	}
+}
+
+// startProgressMonitor configures o to track the bytes read, and to report them to o.Progress and o.Stalled. Call
+// finishOpen once the dataset is open, to stop the calls to o.Progress.
+func (o *Options) startProgressMonitor(path string) (finishOpen func()) {
+	onProgress, onStall := o.Progress, o.Stalled
+	if onProgress == nil && onStall == nil {
+		return func() {}
+	}
+	ctx, m := progress.NewMonitor(o.WithDefaults().Context, redact.Path(path), func(p progress.Report) {
+		if onProgress != nil {
+			onProgress(Progress(p))
+		}
+	}, func(p progress.Report, over bool) {
+		if onStall != nil {
+			onStall(Progress(p), over)
+		}
+	})
+	o.Context, o.Progress = ctx, func(p Progress) { m.Update(progress.Report(p)) }
+	return m.MarkOpened
+}
+
+// logCorrections makes o.corrections return the sorted corrections (see format.NoteCorrection) of the dataset
+// that is being opened. See format.NoteCorrection. o must have its defaults.
+func (o *Options) logCorrections() {
+	log, reasons := format.CollectWarnings(o.Context)
+	warn := o.Warn
+	o.corrections = reasons
+	o.Warn = func(message string) {
+		if reason, isCorrection := format.CutCorrection(message); isCorrection {
+			format.Warn(log, reason)
+		} else {
+			warn(message)
+		}
+	}
+	o.Context = format.WithWarn(o.Context, o.Warn)
+}
+
+// describe formats the nonzero options that affect the rows, as space-separated Name=value pairs. Fields added to
+// Options are included automatically, unless this method clears them.
+func (o Options) describe() string {
+	o.Cache = ""
+	o.CacheSize = 0
+	o.CopyFiles = false
+	o.KeepDownloads = false
+	o.Checksums = false
+	o.Lists = nil
+	o.Snapshot = nil
+	o.Timeout = 0
+	var set []string
+	for field, value := range reflect.ValueOf(o).Fields() {
+		switch value.Kind() {
+		case reflect.Func, reflect.Interface, reflect.Pointer:
+			continue
+		case reflect.Map, reflect.Slice:
+			if value.Len() == 0 {
+				continue
+			}
+		}
+		if field.IsExported() && !value.IsZero() {
+			set = append(set, field.Name+"="+strings.TrimPrefix(stabletext.Sprintf("%#v", value), field.Type.String()))
+		}
+	}
+	return strings.Join(set, " ")
 }

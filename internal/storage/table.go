@@ -12,7 +12,6 @@ import (
 	"context"
 	"errors"
 	"iter"
-	"slices"
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/footprint"
@@ -184,13 +183,3 @@ func (t *Table) Close() error {
 // that a sampling order stays within the cache size limit. It returns nil unless chunks are fetched and evicted
 // while the table is read.
 func (t *Table) Footprint() footprint.Table { return t.footprint }
-
-// ValueFile returns the name of the media file that a column contains in the given row, for error messages.
-// It returns "" unless the table is a media directory that is read in place. See also [Table.File].
-func (t *Table) ValueFile(column string, row int) string {
-	i := slices.IndexFunc(t.columns, func(c Column) bool { return c.Name == column })
-	if i < 0 || row < 0 || row >= t.Len() {
-		return ""
-	}
-	return cache.ValueFile(t.rows, i, row)
-}

@@ -3,15 +3,19 @@ package storage
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
 
+	"github.com/shardfeed/shardfeed/internal/base/fault"
 	"github.com/shardfeed/shardfeed/internal/storage/cache"
+	"github.com/shardfeed/shardfeed/internal/storage/columns/hashcode"
 	"github.com/shardfeed/shardfeed/internal/storage/discover"
 	"github.com/shardfeed/shardfeed/internal/storage/format"
 	"github.com/shardfeed/shardfeed/internal/storage/format/all"
 	"github.com/shardfeed/shardfeed/internal/storage/format/csv"
+	"github.com/shardfeed/shardfeed/internal/storage/format/ipcfile"
 	"github.com/shardfeed/shardfeed/internal/storage/format/retype"
 	"github.com/shardfeed/shardfeed/internal/storage/index"
 	"github.com/shardfeed/shardfeed/internal/storage/mapped"
@@ -132,3 +136,81 @@ func (o Options) findIndexConflict(x *index.Index) (name string, stored any) {
 
 // conflicts reports whether the option value given is set (nonzero) and differs from stored.
 func conflicts[T comparable](given, stored T) bool { return given != *new(T) && given != stored }
+
+// shareHashesWithIndex adds the columns that the index x hashes to o.Types. It returns a copy of x that looks as if it
+// had been built with the columns that o hashes.
+func (o *Options) shareHashesWithIndex(path string, x *index.Index) (*index.Index, error) {
+	added, _ := o.splitTypes()
+	if added == nil && x.Options.Hashes == nil {
+		return x, nil
+	}
+	conflict := func(column, stored string) error {
+		return fault.Optionf("shards: %s: the index was built with the type %s for column %q, which differs from Options.Types; "+
+			"omit the option, or rebuild the index with the new type", path, stored, column)
+	}
+	types := map[string]string{}
+	maps.Copy(types, o.Types)
+	for column, n := range x.Options.Hashes {
+		_, isCategorical := o.Categories[column]
+		if types[column] != "" && added[column] != n || isCategorical {
+			return nil, conflict(column, hashcode.TypeName(n))
+		}
+		types[column] = hashcode.TypeName(n)
+		delete(added, column)
+	}
+	o.Types = types
+	columns := format.FromStored(x.Flat.Columns)
+	for i, c := range columns {
+		_, isCategorical := x.Options.Categories[c.Name]
+		switch {
+		case added[c.Name] == 0:
+		case isCategorical:
+			return nil, conflict(c.Name, "category")
+		case c.Kind == ipcfile.JSON: // the index does not tell whether the values are lists
+			return nil, conflict(c.Name, "json")
+		case all.Lookup(x.Format).Takes&format.TakesCSV != 0: // cells are hashed as they are written
+			columns[i].Column, columns[i].Kind, columns[i].Unit = format.BytesColumn(c.Name, ipcfile.Text).Column, ipcfile.Text, 0
+			columns[i].Note, columns[i].Fault = "", ""
+		}
+	}
+	hashed := *x
+	hashed.Options.Hashes, _ = o.splitTypes()
+	hashed.Flat.Columns = format.ToStored(added.Columns(columns))
+	return &hashed, nil
+}
+
+// withTimeUnits returns the index x as if it had been built with the units that o.Types sets. It does not modify x.
+func (o Options) withTimeUnits(x *index.Index) *index.Index {
+	units := o.timeUnits()
+	if units == nil {
+		return x
+	}
+	converted := *x
+	converted.Options.Units = format.Units{}
+	maps.Copy(converted.Options.Units, x.Options.Units)
+	maps.Copy(converted.Options.Units, units)
+	converted.Flat.Columns = format.ToStored(units.Columns(format.FromStored(x.Flat.Columns)))
+	return &converted
+}
+
+// noteFirstBlockCorrections decodes the first block of the indexed files, and records its corrections. Other blocks are
+// decoded on demand, which is too late to reject a saved position. Invalid data is reported when its rows are read.
+func noteFirstBlockCorrections(ctx context.Context, path string, x *index.Index, o cache.Options) error {
+	o.Skipped = nil
+	partContext, parts, err := cache.IndexedParts(ctx, path, x, o)
+	first := slices.IndexFunc(parts, func(p format.Part) bool { return p.Rows > 0 })
+	if err != nil || first < 0 {
+		return err
+	}
+	quiet, warnings := format.CollectWarnings(partContext)
+	stop := errors.New("the first block has been decoded")
+	if err := parts[first].Read(quiet, func([]format.Column) error { return stop }); fault.IsTransient(err) {
+		return err
+	}
+	for _, warning := range warnings() {
+		if reason, ok := format.CutCorrection(warning); ok {
+			format.NoteCorrection(ctx, reason)
+		}
+	}
+	return nil
+}

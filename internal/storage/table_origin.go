@@ -2,16 +2,20 @@ package storage
 
 import (
 	"context"
+	"crypto/sha256"
+	"fmt"
+	"iter"
 	"os"
-	"reflect"
+	"path/filepath"
 	"slices"
-	"strings"
 
 	"github.com/shardfeed/shardfeed/internal/encoding/stabletext"
 	"github.com/shardfeed/shardfeed/internal/files/disk"
 	"github.com/shardfeed/shardfeed/internal/files/slashpath"
+	"github.com/shardfeed/shardfeed/internal/storage/cache"
 	"github.com/shardfeed/shardfeed/internal/storage/discover"
 	"github.com/shardfeed/shardfeed/internal/storage/format"
+	"github.com/shardfeed/shardfeed/internal/storage/mapped"
 	"github.com/shardfeed/shardfeed/internal/storage/source"
 )
 
@@ -84,34 +88,6 @@ func lazyOrigin(found *discover.Found, opts Options) func() Origin {
 	}
 }
 
-// describe formats the nonzero options that affect the rows, as space-separated Name=value pairs. Fields added to
-// Options are included automatically, unless this method clears them.
-func (o Options) describe() string {
-	o.Cache = ""
-	o.CacheSize = 0
-	o.CopyFiles = false
-	o.KeepDownloads = false
-	o.Checksums = false
-	o.Lists = nil
-	o.Snapshot = nil
-	o.Timeout = 0
-	var set []string
-	for field, value := range reflect.ValueOf(o).Fields() {
-		switch value.Kind() {
-		case reflect.Func, reflect.Interface, reflect.Pointer:
-			continue
-		case reflect.Map, reflect.Slice:
-			if value.Len() == 0 {
-				continue
-			}
-		}
-		if field.IsExported() && !value.IsZero() {
-			set = append(set, field.Name+"="+strings.TrimPrefix(stabletext.Sprintf("%#v", value), field.Type.String()))
-		}
-	}
-	return strings.Join(set, " ")
-}
-
 // CheckUnchanged returns an error if one of the local files of [Table.Origin] was written or replaced after the table
 // was opened. It compares sizes and timestamps, so a change of permissions may count too. It ignores files that are
 // missing or inaccessible.
@@ -120,4 +96,67 @@ func (t *Table) CheckUnchanged(ctx context.Context) error {
 		return nil
 	}
 	return t.opened.CheckUnchanged(ctx)
+}
+
+// Files yields the name and size of each data file, in row order. The results are the same on every machine,
+// with or without an index. Names are relative to the dataset's directory or prefix or, for a glob pattern,
+// to the directory of the first match.
+func (t *Table) Files() iter.Seq2[string, int64] { return t.files }
+
+// Version implements shards.Table.Version.
+func (t *Table) Version() string { return t.version }
+
+// Snapshot returns a record of the files found at the table's path, for use as Options.Snapshot. It uses 8 bytes per
+// file, or more for a stream. Its format may change between releases. The caller must not modify it.
+func (t *Table) Snapshot() []byte { return t.snapshot }
+
+func computeVersion(rows mapped.Reader, files []source.File, opts Options) string {
+	hash, key := sha256.New(), cache.Identity(rows)
+	stabletext.Fprintf(hash, "%q %d %v %q %q\n", key, opts.MaxLength, opts.Fill, opts.FillText, opts.Matrices)
+	// MaxLength also truncates these columns
+	if lists := opts.readOptions().AsLists; opts.MaxLength > 0 && len(lists) > 0 && !opts.Whole {
+		stabletext.Fprintf(hash, "%q\n", slices.Compact(slices.Sorted(slices.Values(lists))))
+	}
+	if key == "" {
+		dir, _ := os.Getwd() // if this fails, no relative path could have been opened
+		for _, f := range files {
+			if !filepath.IsAbs(f.Name) {
+				f.Name = slashpath.Join(dir, f.Name)
+			}
+			stabletext.Fprintf(hash, "%q %d %q\n", slashpath.Clean(f.Name), f.Size, f.Version())
+		}
+	}
+	return fmt.Sprintf("%.16x", hash.Sum(nil))
+}
+
+// Listing describes the files of a dataset. It lets the processes of Python's shardfeed.write divide the
+// files among themselves without counting the rows first.
+type Listing struct {
+	// Uncounted reports whether [Open] would have to read all files to count their rows.
+	Uncounted bool
+	Files     int
+	Bytes     int64
+	Snapshot  []byte // see Options.Snapshot
+	Version   string // changes with the names, sizes and versions of the files
+	Stamp     string // see Origin.Stamp
+}
+
+// List finds the files of a dataset as [Open] does, without decoding them. It is used by the Python package.
+func List(path string, opts Options) (Listing, error) {
+	found, err := findFiles(path, &opts)
+	defer source.Release(opts.Context)
+	if err != nil {
+		return Listing{}, err
+	}
+	l := Listing{Snapshot: found.Snapshot, Version: computeVersion(nil, found.Files, opts)}
+	if found.Index != nil {
+		l.Version = found.Index.Sum
+	}
+	l.Uncounted = found.Format != nil && found.Format.Uncounted && found.Counts == nil
+	for _, size := range found.FileSizes() {
+		l.Files++
+		l.Bytes += size
+	}
+	l.Stamp, err = lazyOrigin(found, opts)().Stamp()
+	return l, err
 }

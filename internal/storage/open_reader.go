@@ -3,15 +3,16 @@ package storage
 import (
 	"errors"
 	"fmt"
-	"maps"
 	"slices"
 
+	"github.com/shardfeed/shardfeed/internal/files/cachedir"
 	"github.com/shardfeed/shardfeed/internal/remote/redact"
 	"github.com/shardfeed/shardfeed/internal/storage/cache"
-	"github.com/shardfeed/shardfeed/internal/storage/columns/schema"
 	"github.com/shardfeed/shardfeed/internal/storage/discover"
-	"github.com/shardfeed/shardfeed/internal/storage/format"
+	"github.com/shardfeed/shardfeed/internal/storage/format/arrow"
+	"github.com/shardfeed/shardfeed/internal/storage/format/ipcfile"
 	"github.com/shardfeed/shardfeed/internal/storage/format/retype"
+	"github.com/shardfeed/shardfeed/internal/storage/index/manifest"
 	"github.com/shardfeed/shardfeed/internal/storage/mapped"
 	"github.com/shardfeed/shardfeed/internal/storage/source"
 )
@@ -54,40 +55,6 @@ func floatConversionWarning(columns []string) string {
 		"the fill value", columns)
 }
 
-// retypeOptionsFor is like retypeOptions, but adds the category names of an index and of the training split.
-func (o Options) retypeOptionsFor(found *discover.Found) retype.Options {
-	r := o.retypeOptions()
-	if found.Index != nil {
-		r = o.retypeOptionsForIndex(found.Index)
-	}
-	for column, names := range o.inherited.categories {
-		if len(r.Categories[column]) == 0 {
-			r.Categories[column] = names
-		}
-	}
-	return r
-}
-
-// retypeOptions returns the settings for converting categorical columns to integer codes.
-func (o Options) retypeOptions() retype.Options {
-	r := retype.Options{Categories: map[string][]string{}, Missing: map[string]string{}}
-	for name, typ := range o.Types {
-		if typ == "category" {
-			r.Categories[name] = nil
-		}
-	}
-	maps.Copy(r.Categories, o.Categories)
-	for name := range r.Categories {
-		_, number := o.Fill[name]
-		if text, ok := o.FillText[name]; ok {
-			r.Missing[name] = text
-		} else if text, ok := o.FillText[schema.Wildcard]; ok && !number {
-			r.Missing[name] = text
-		}
-	}
-	return r
-}
-
 // openRetyped opens the dataset with the column type conversions in r. If any column is converted or hashed, even Arrow
 // files are decoded into the cache instead of being memory-mapped.
 func openRetyped(path string, found *discover.Found, opts Options, r retype.Options) (_ mapped.Reader, err error) {
@@ -111,26 +78,6 @@ func openRetyped(path string, found *discover.Found, opts Options, r retype.Opti
 	return cache.Open(opts.Context, path, f, files, o)
 }
 
-// retypedCacheOptions returns the options for decoding the dataset with the column type conversions in r.
-func retypedCacheOptions(found *discover.Found, opts Options, r retype.Options) cache.Options {
-	o := opts.CacheOptionsFor(found)
-	o.Retype, o.Read.Coded = r, append(o.Read.Coded, slices.Sorted(maps.Keys(r.Categories))...)
-	o.Read.Types = maps.Clone(opts.Types)
-	o.Read.FillText = maps.Clone(opts.FillText)
-	_, types := opts.splitTypes()
-	o.Format.Types = map[string]string{}
-	maps.Copy(o.Format.Types, types)
-	for name := range r.Categories {
-		delete(o.Read.Types, name)
-		delete(o.Read.FillText, name)
-		o.Format.Types[name] = "string"
-		if isPartitionColumn(found, name) {
-			delete(o.Format.Types, name)
-		}
-	}
-	return o
-}
-
 // checkShards validates the shard files against their index.json, a check that decoding does not perform.
 func checkShards(path string, found *discover.Found, opts Options) error {
 	if index, err := found.Manifests.ForFile(found.Shards[0]); index == nil && !opts.Checksums {
@@ -143,7 +90,77 @@ func checkShards(path string, found *discover.Found, opts Options) error {
 	return rows.Close()
 }
 
-// isPartitionColumn reports whether the values of the named column come from directory names.
-func isPartitionColumn(found *discover.Found, name string) bool {
-	return slices.ContainsFunc(found.Files, func(f source.File) bool { return format.HasPartition(f, name) })
+// mapOrDecode memory-maps the dataset's files, or decodes them into the cache if they cannot be mapped. path is used
+// only in messages and metadata.
+func mapOrDecode(path string, found *discover.Found, opts Options) (mapped.Reader, error) {
+	names := found.Shards
+	if names == nil {
+		return cache.Open(opts.Context, path, found.Format, found.Files, opts.CacheOptionsFor(found))
+	}
+	if err := errors.Join(found.Manifests.CheckComplete(names)...); err != nil {
+		return nil, err
+	}
+	lost := found.LostShards()
+	present := slices.DeleteFunc(slices.Clone(names), func(name string) bool { _, ok := lost[name]; return ok })
+	local := mapped.Files{Names: present, Indexes: found.Manifests, Partial: true}
+	if opts.Whole {
+		local.Prepare = func(file *ipcfile.File) error {
+			index, _ := found.Manifests.ForFile(file.Name)
+			return arrow.KeepWhole(file, opts.readOptions().WholeColumns(), index != nil, opts.ImageNames)
+		}
+	}
+	t, err := mapped.Open(opts.Context, local, opts.readOptions())
+	if err == nil {
+		t.AllowCopy(opts.Context, cachedir.Rows{Cache: opts.Cache, Limit: opts.CacheSize, Source: cachedir.Absolute(path)})
+		rows, err := addDecodedColumns(t, path, found.LookUp(present), opts)
+		if err != nil || len(lost) == 0 {
+			return rows, err
+		}
+		return cache.WithLostShards(rows, names, lost), nil
+	}
+	if !errors.Is(err, ipcfile.ErrEncoding) || opts.Checksums {
+		return nil, err
+	}
+	// At least one file is compressed, or has types that cannot be read in place. Files with a checksum were written
+	// by this package, so in their case this indicates corruption.
+	if index, _ := found.Manifests.ForFile(names[0]); index != nil && index.Version == manifest.VersionPlain && !errors.Is(err, mapped.ErrMixedTypes) {
+		return nil, err
+	}
+	f, files, err := discover.DetectFormat(opts.Context, path, found.Files, opts.cacheOptions().Format)
+	if err != nil {
+		return nil, err
+	}
+	decoding := opts.cacheOptions()
+	decoding.Format.ImageNames = opts.ImageNames
+	return cache.Open(opts.Context, path, f, files, decoding)
+}
+
+// addDecodedColumns returns a reader that combines the memory-mapped columns of t with any remaining columns, which
+// it decodes from files. On error, it closes t.
+func addDecodedColumns(t *mapped.Table, path string, files []source.File, opts Options) (mapped.Reader, error) {
+	rest, ok := t.DecodedSelection()
+	if !ok {
+		return t, nil
+	}
+	decoding := opts.cacheOptions()
+	decoding.Format.ImageNames = opts.ImageNames
+	decoding.Read = mapped.Options{Selection: rest}
+	decoded, err := cache.Open(opts.Context, path, arrow.Format, files, decoding)
+	if err != nil {
+		return nil, errors.Join(err, t.Close())
+	}
+	joined, err := mapped.Join(t, decoded)
+	if err != nil {
+		return nil, errors.Join(err, joined.Close())
+	}
+	return joined, nil
+}
+
+// lazyReader returns the *cache.Lazy that underlies rows. ok is false if no columns are decoded on demand.
+func lazyReader(rows mapped.Reader) (_ *cache.Lazy, ok bool) {
+	if joined, ok := rows.(*mapped.Joined); ok {
+		rows = joined.Decoded
+	}
+	lazy, ok := rows.(*cache.Lazy)
+	return lazy, ok
 }
