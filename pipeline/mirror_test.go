@@ -13,6 +13,7 @@ import (
 	"github.com/shardfeed/shardfeed/internal/engine"
 	"github.com/shardfeed/shardfeed/internal/handle"
 	"github.com/shardfeed/shardfeed/internal/storage"
+	"github.com/shardfeed/shardfeed/internal/storage/write"
 	"github.com/shardfeed/shardfeed/pipeline"
 	"github.com/shardfeed/shardfeed/shards"
 )
@@ -21,7 +22,7 @@ import (
 func TestMirrorsHaveAllPublicFields(t *testing.T) {
 	for _, pair := range [][2]any{
 		{shards.Options{}, storage.Options{}}, {shards.IndexOptions{}, storage.IndexOptions{}},
-		{shards.WriterConfig{}, storage.WriterConfig{}}, {shards.Column{}, storage.Column{}},
+		{shards.WriterConfig{}, write.WriterConfig{}}, {shards.Column{}, storage.Column{}},
 		{pipeline.Config{}, engine.Config{}}, {pipeline.Images{}, engine.Images{}}, {pipeline.Packing{}, engine.Packing{}},
 		{pipeline.Streaming{}, engine.Streaming{}}, {pipeline.Stats{}, engine.Stats{}}, {pipeline.Consumption{}, engine.Consumption{}},
 	} {

@@ -13,6 +13,7 @@ import (
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/engine"
 	"github.com/shardfeed/shardfeed/internal/storage"
+	"github.com/shardfeed/shardfeed/internal/storage/write"
 	"github.com/shardfeed/shardfeed/internal/testsupport/long"
 	"github.com/shardfeed/shardfeed/internal/testsupport/testserver"
 	"github.com/shardfeed/shardfeed/sampler"
@@ -27,7 +28,7 @@ func TestPackedMixtureDownloadsOnlyThisRanksShards(t *testing.T) {
 	}
 	for _, name := range []string{"web", "code"} {
 		name = filepath.Join(dir, name)
-		w, err := storage.Create(name, storage.WriterConfig{RowsPerShard: 20})
+		w, err := write.Create(name, write.WriterConfig{RowsPerShard: 20})
 		if err == nil {
 			err = errors.Join(w.Write(batch.Ragged("input_ids", rows), batch.Ragged("labels", rows)), w.Close())
 		}
@@ -106,7 +107,7 @@ func TestPackTokenFileOpenedThroughIndex(t *testing.T) {
 
 func TestMaskBesideLabelsCausesNoDownloadWhenPlanning(t *testing.T) {
 	dir := t.TempDir()
-	w, err := storage.Create(filepath.Join(dir, "chats"), storage.WriterConfig{})
+	w, err := write.Create(filepath.Join(dir, "chats"), write.WriterConfig{})
 	if err == nil {
 		err = errors.Join(w.Write(
 			batch.Ragged("input_ids", [][]int32{{1, 2, 3}, {4, 5, 6, 7}}),

@@ -14,6 +14,7 @@ import (
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/engine"
 	"github.com/shardfeed/shardfeed/internal/storage"
+	"github.com/shardfeed/shardfeed/internal/storage/write"
 	"github.com/shardfeed/shardfeed/internal/testsupport/long"
 	"github.com/shardfeed/shardfeed/sampler"
 )
@@ -71,7 +72,7 @@ func (d seededData) dataset() engine.Dataset { return engine.Own(d.name(), d) }
 // writeShard writes all rows to a single shard file, and returns the file's directory.
 func (d seededData) writeShard(t *testing.T) string {
 	dir := filepath.Join(t.TempDir(), d.name())
-	w, err := storage.Create(dir, storage.WriterConfig{Kinds: map[string]string{"text": "string", "odd": "bool", "marks": "bool"}})
+	w, err := write.Create(dir, write.WriterConfig{Kinds: map[string]string{"text": "string", "odd": "bool", "marks": "bool"}})
 	if err != nil {
 		t.Fatal(err)
 	}

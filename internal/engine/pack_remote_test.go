@@ -9,6 +9,7 @@ import (
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/engine"
 	"github.com/shardfeed/shardfeed/internal/storage"
+	"github.com/shardfeed/shardfeed/internal/storage/write"
 	"github.com/shardfeed/shardfeed/internal/testsupport/testserver"
 )
 
@@ -16,7 +17,7 @@ import (
 func TestPackDownloadsRemoteChatsOnlyForLikelyErrors(t *testing.T) {
 	dir := t.TempDir()
 	ones := mapRows(rowsUpTo(100), func(row int) []int32 { return slices.Repeat([]int32{1}, 2+row%7) })
-	w, err := storage.Create(filepath.Join(dir, "chats"), storage.WriterConfig{RowsPerShard: 20})
+	w, err := write.Create(filepath.Join(dir, "chats"), write.WriterConfig{RowsPerShard: 20})
 	if err == nil {
 		err = w.Write(batch.Ragged("input_ids", ones), batch.Ragged("attention_mask", ones), batch.Ragged("completion_mask", ones))
 		err = errors.Join(err, w.Close())

@@ -20,6 +20,7 @@ import (
 	"github.com/shardfeed/shardfeed/internal/engine"
 	"github.com/shardfeed/shardfeed/internal/files/slashpath"
 	"github.com/shardfeed/shardfeed/internal/storage"
+	"github.com/shardfeed/shardfeed/internal/storage/write"
 	"github.com/shardfeed/shardfeed/internal/testsupport/stagetest"
 	"github.com/shardfeed/shardfeed/sampler"
 )
@@ -34,7 +35,7 @@ func writeShards(t *testing.T, columns ...batch.Column) string {
 			kinds[c.Name] = "image"
 		}
 	}
-	w, err := storage.Create(dir, storage.WriterConfig{RowsPerShard: 10, Kinds: kinds})
+	w, err := write.Create(dir, write.WriterConfig{RowsPerShard: 10, Kinds: kinds})
 	if err == nil {
 		err = errors.Join(w.Write(columns...), w.Close())
 	}

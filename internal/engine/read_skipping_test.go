@@ -18,6 +18,7 @@ import (
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/engine"
 	"github.com/shardfeed/shardfeed/internal/storage"
+	"github.com/shardfeed/shardfeed/internal/storage/write"
 	"github.com/shardfeed/shardfeed/internal/testsupport/long"
 	"github.com/shardfeed/shardfeed/internal/testsupport/testserver"
 )
@@ -43,7 +44,7 @@ func newShardFixture(t *testing.T, first, files, width int) shardFixture {
 		numbers = append(numbers, int64(id))
 		tokens = append(tokens, slices.Repeat([]int32{int32(id)}, width+id%3))
 	}
-	w, err := storage.Create(l.dir, storage.WriterConfig{RowsPerShard: shardRows})
+	w, err := write.Create(l.dir, write.WriterConfig{RowsPerShard: shardRows})
 	if err == nil {
 		err = errors.Join(w.Write(batch.Values("id", numbers), batch.Ragged("input_ids", tokens), batch.Ragged("labels", tokens)), w.Close())
 	}

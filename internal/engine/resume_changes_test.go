@@ -19,6 +19,7 @@ import (
 	"github.com/shardfeed/shardfeed/internal/engine"
 	"github.com/shardfeed/shardfeed/internal/rows/fingerprint"
 	"github.com/shardfeed/shardfeed/internal/storage"
+	"github.com/shardfeed/shardfeed/internal/storage/write"
 	"github.com/shardfeed/shardfeed/internal/testsupport/long"
 	"github.com/shardfeed/shardfeed/sampler"
 )
@@ -52,7 +53,7 @@ func (f *sourceDir) addFile(t testing.TB, name string, rows int) {
 	}
 	f.rows += rows
 	dir := filepath.Join(t.TempDir(), "one")
-	w, err := storage.Create(dir, storage.WriterConfig{})
+	w, err := write.Create(dir, write.WriterConfig{})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -13,6 +13,7 @@ import (
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/engine"
 	"github.com/shardfeed/shardfeed/internal/storage"
+	"github.com/shardfeed/shardfeed/internal/storage/write"
 )
 
 var errDamagedRow = errors.New("damaged row")
@@ -66,7 +67,7 @@ func describeBatches(t *testing.T, p *engine.Pipeline, skip int, isCause func(er
 // writeIDShards writes the IDs 0 to 10 into shards of 4 rows, and returns the directory.
 func writeIDShards(t *testing.T) string {
 	dir := filepath.Join(t.TempDir(), "shards")
-	w, err := storage.Create(dir, storage.WriterConfig{RowsPerShard: 4})
+	w, err := write.Create(dir, write.WriterConfig{RowsPerShard: 4})
 	if err != nil {
 		t.Fatal(err)
 	}

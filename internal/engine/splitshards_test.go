@@ -12,6 +12,7 @@ import (
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/engine"
 	"github.com/shardfeed/shardfeed/internal/storage"
+	"github.com/shardfeed/shardfeed/internal/storage/write"
 	"github.com/shardfeed/shardfeed/internal/testsupport/testserver"
 	"github.com/shardfeed/shardfeed/sampler"
 )
@@ -121,7 +122,7 @@ func TestSplitShardsDownloadsOnlySelectedShards(t *testing.T) {
 	for i := range rows {
 		rows[i] = slices.Repeat([]int32{int32(i)}, documentLength(i))
 	}
-	w, err := storage.Create(filepath.Join(dir, "web"), storage.WriterConfig{RowsPerShard: 20})
+	w, err := write.Create(filepath.Join(dir, "web"), write.WriterConfig{RowsPerShard: 20})
 	if err == nil {
 		err = errors.Join(w.Write(batch.Ragged("input_ids", rows)), w.Close())
 	}

@@ -17,6 +17,7 @@ import (
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/engine"
 	"github.com/shardfeed/shardfeed/internal/storage"
+	"github.com/shardfeed/shardfeed/internal/storage/write"
 )
 
 // scanAll scans one shuffled epoch of the dataset at path into values of type T, and returns them in file order.
@@ -61,7 +62,7 @@ func checkRoundTrip[T any](t *testing.T, kind string) {
 			return v.Interface().(T)
 		}
 		dir := filepath.Join(t.TempDir(), "table")
-		w, err := storage.Create(dir, storage.WriterConfig{RowsPerShard: 25, RowsPerBatch: 9})
+		w, err := write.Create(dir, write.WriterConfig{RowsPerShard: 25, RowsPerBatch: 9})
 		if err != nil {
 			t.Fatal(err)
 		}

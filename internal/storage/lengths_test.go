@@ -34,7 +34,7 @@ func TestLengthsReturnsItemCountPerRow(t *testing.T) {
 				t.Errorf("column %v: %v, %v, want %v", f, got, err, lengths)
 			}
 		}
-		checkSamples(t, s, want, 5, 100)
+		storagetest.CheckSamples(t, s, want, 5, 100)
 		t.Run("truncated", func(t *testing.T) {
 			needs.ChangingOpenFiles(t)
 			name := filepath.Join(dir, "part-00000.arrow")

@@ -27,7 +27,7 @@ func TestReadWithMoreShardsThanMappingLimit(t *testing.T) {
 		readers.Go(func() {
 			random := rand.New(rand.NewPCG(1, uint64(g)))
 			for range 200 {
-				checkSamples(t, s, want, random.Perm(120)[:1+random.IntN(10)]...)
+				storagetest.CheckSamples(t, s, want, random.Perm(120)[:1+random.IntN(10)]...)
 			}
 		})
 	}
@@ -45,7 +45,7 @@ func TestReadWithMoreShardsThanMappingLimit(t *testing.T) {
 	}
 
 	// Read detects files that changed while they were not mapped.
-	checkSamples(t, s, want, 100, 102, 104, 106, 108, 110, 112, 114, 116, 118)
+	storagetest.CheckSamples(t, s, want, 100, 102, 104, 106, 108, 110, 112, 114, 116, 118)
 	cut, replaced, gone := filepath.Join(dir, "part-00000.arrow"), filepath.Join(dir, "part-00001.arrow"), filepath.Join(dir, "part-00002.arrow")
 	if err := os.Truncate(cut, 100); err != nil {
 		t.Fatal(err)

@@ -20,7 +20,7 @@ func TestTablesShareProcessMappingLimit(t *testing.T) {
 	readAll := func() {
 		for _, table := range tables {
 			for rows := range 8 { // 8 shards exceed the mapping quota of the tables that are opened last
-				checkSamples(t, table, want, random.Perm(48)[:1+rows]...)
+				storagetest.CheckSamples(t, table, want, random.Perm(48)[:1+rows]...)
 				if n := len(storagetest.OpenFilesUnder(t, dir)); n > limit {
 					t.Fatalf("%d tables have %d mappings", len(tables), n)
 				}

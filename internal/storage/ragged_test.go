@@ -16,6 +16,8 @@ import (
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/files/slashpath"
 	"github.com/shardfeed/shardfeed/internal/storage"
+	"github.com/shardfeed/shardfeed/internal/storage/verify"
+	"github.com/shardfeed/shardfeed/internal/storage/write"
 	"github.com/shardfeed/shardfeed/internal/storagetest"
 	"github.com/shardfeed/shardfeed/internal/testsupport/needs"
 	"github.com/shardfeed/shardfeed/loader"
@@ -60,7 +62,7 @@ func TestReadRaggedColumnsWrittenByPyArrow(t *testing.T) {
 			}
 		}
 	}
-	if v, err := storage.Verify("testdata/ragged.arrow", storage.Options{}, nil, func(p storage.Problem) { t.Error(p) }); err != nil || v.Rows != 40 {
+	if v, err := verify.Dataset("testdata/ragged.arrow", storage.Options{}, nil, func(p verify.Problem) { t.Error(p) }); err != nil || v.Rows != 40 {
 		t.Errorf("Verify = %+v, %v; want 40 rows", v, err)
 	}
 }
@@ -180,7 +182,7 @@ func TestInvalidListOffsetsAreDetected(t *testing.T) {
 		{3, math.MinInt32, []int{1, 2}, "row 1: offsets 3 to 2147483648 are out of range for 9 items"},
 	} {
 		dir := filepath.Join(t.TempDir(), "shards")
-		w, err := storage.Create(dir, storage.WriterConfig{})
+		w, err := write.Create(dir, write.WriterConfig{})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -210,13 +212,13 @@ func TestInvalidListOffsetsAreDetected(t *testing.T) {
 			t.Errorf("%d buffers were not released", n)
 		}
 		// The other column is still readable.
-		checkSamples(t, storagetest.MustOpen(t, dir, storage.Options{Columns: []string{"y"}}), storagetest.Table{Fields: []batch.Field{y.Field}, Rows: 3, Columns: [][]byte{y.Data}, Ends: make([][]int, 1)}, 0, 1, 2)
+		storagetest.CheckSamples(t, storagetest.MustOpen(t, dir, storage.Options{Columns: []string{"y"}}), storagetest.Table{Fields: []batch.Field{y.Field}, Rows: 3, Columns: [][]byte{y.Data}, Ends: make([][]int, 1)}, 0, 1, 2)
 		// Otherwise Verify would report a checksum mismatch first.
 		if err := os.Remove(filepath.Join(dir, "index.json")); err != nil {
 			t.Fatal(err)
 		}
 		var problems []string
-		if v, err := storage.Verify(dir, storage.Options{}, nil, func(p storage.Problem) { problems = append(problems, "shards: "+p.String()) }); err != nil || v.Bad != 1 || !slices.Equal(problems, []string{want}) {
+		if v, err := verify.Dataset(dir, storage.Options{}, nil, func(p verify.Problem) { problems = append(problems, "shards: "+p.String()) }); err != nil || v.Bad != 1 || !slices.Equal(problems, []string{want}) {
 			t.Errorf("%+v: Verify: %+v, %v, %q, want %s", tt, v, err, problems, want)
 		}
 	}
@@ -254,7 +256,7 @@ func TestRaggedShardTruncatedAfterOpenIsDetected(t *testing.T) {
 // RowsPerShard rows.
 func TestWriterLimitsRaggedRecordBatchSize(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "shards")
-	w, err := storage.Create(dir, storage.WriterConfig{RowsPerShard: 5})
+	w, err := write.Create(dir, write.WriterConfig{RowsPerShard: 5})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -264,7 +266,7 @@ func TestWriterLimitsRaggedRecordBatchSize(t *testing.T) {
 		t.Fatal(err)
 	}
 	fields := []batch.Field{x.Field}
-	if _, batches := readArrow(t, dir, fields); !slices.Equal(batches, []int{3, 2, 2}) {
+	if _, batches := storagetest.ReadArrow(t, dir, fields); !slices.Equal(batches, []int{3, 2, 2}) {
 		t.Errorf("record batch sizes = %v, want [3 2 2]", batches)
 	}
 }

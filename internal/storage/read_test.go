@@ -21,6 +21,9 @@ import (
 	"github.com/shardfeed/shardfeed/internal/files/mmap"
 	"github.com/shardfeed/shardfeed/internal/files/slashpath"
 	"github.com/shardfeed/shardfeed/internal/storage"
+	"github.com/shardfeed/shardfeed/internal/storage/mapped"
+	"github.com/shardfeed/shardfeed/internal/storage/verify"
+	"github.com/shardfeed/shardfeed/internal/storage/write"
 	"github.com/shardfeed/shardfeed/internal/storagetest"
 	"github.com/shardfeed/shardfeed/internal/testsupport/long"
 	"github.com/shardfeed/shardfeed/internal/testsupport/needs"
@@ -56,7 +59,7 @@ func TestRead(t *testing.T) {
 			if len(columns) > 0 && !slices.EqualFunc(s.Fields(), columns, func(f batch.Field, name string) bool { return f.Name == name }) {
 				t.Errorf("fields = %v, want %q", s.Fields(), columns)
 			}
-			checkSamples(t, s, want)
+			storagetest.CheckSamples(t, s, want)
 			for range 30 {
 				samples := make([]int, 1+random.IntN(40))
 				next := random.IntN(tt.rows)
@@ -67,7 +70,7 @@ func TestRead(t *testing.T) {
 					samples[k] = next
 					next = (next + 1) % tt.rows
 				}
-				checkSamples(t, s, want, samples...)
+				storagetest.CheckSamples(t, s, want, samples...)
 			}
 		}
 	}
@@ -93,9 +96,9 @@ func TestReadUnevenlySizedShards(t *testing.T) {
 		t.Errorf("got %d rows in shards of %v, want 73 in shards of [3 0 50 1 0 17 2]", s.Len(), s.Rows())
 	}
 	for sample := range want.Rows {
-		checkSamples(t, s, want, sample)
+		storagetest.CheckSamples(t, s, want, sample)
 	}
-	checkSamples(t, s, want, rand.New(rand.NewPCG(3, 4)).Perm(want.Rows)...)
+	storagetest.CheckSamples(t, s, want, rand.New(rand.NewPCG(3, 4)).Perm(want.Rows)...)
 }
 
 // countingAllocator is an Allocator that counts its unreleased buffers, so that tests can detect leaks.
@@ -196,17 +199,17 @@ func TestOpenAcceptsDirectoriesGlobsAndFiles(t *testing.T) {
 	if err := os.Rename(dir, odd); err != nil {
 		t.Fatal(err)
 	}
-	checkSamples(t, storagetest.MustOpen(t, odd, storage.Options{Checksums: true}), want, 0, 9, 4)
+	storagetest.CheckSamples(t, storagetest.MustOpen(t, odd, storage.Options{Checksums: true}), want, 0, 9, 4)
 
 	// A glob pattern selects shards. A single file may have any name.
 	dir = want.Write(t, 4, 0)
-	checkSamples(t, storagetest.MustOpen(t, filepath.Join(dir, "part-0000[01].arrow"), storage.Options{Checksums: true}), want, 7, 3, 4)
-	checkSamples(t, storagetest.MustOpen(t, filepath.Join(dir, "part-00000.arrow"), storage.Options{Checksums: true}), want, 3, 0)
+	storagetest.CheckSamples(t, storagetest.MustOpen(t, filepath.Join(dir, "part-0000[01].arrow"), storage.Options{Checksums: true}), want, 7, 3, 4)
+	storagetest.CheckSamples(t, storagetest.MustOpen(t, filepath.Join(dir, "part-00000.arrow"), storage.Options{Checksums: true}), want, 3, 0)
 	dir = want.Write(t, 4, 0)
 	if err := os.Rename(filepath.Join(dir, "part-00000.arrow"), filepath.Join(dir, "first")); err != nil {
 		t.Fatal(err)
 	}
-	checkSamples(t, storagetest.MustOpen(t, filepath.Join(dir, "first"), storage.Options{}), want, 3, 0)
+	storagetest.CheckSamples(t, storagetest.MustOpen(t, filepath.Join(dir, "first"), storage.Options{}), want, 3, 0)
 
 	// Each directory has its own index.json.
 	root := t.TempDir()
@@ -321,8 +324,8 @@ func TestManifestMismatchIsDetected(t *testing.T) {
 			if err == nil || !strings.Contains(err.Error(), want) || !strings.Contains(err.Error(), tt.file) {
 				t.Errorf("Open: %v, want %s", err, want)
 			}
-			var problems []storage.Problem
-			v, err := storage.Verify(dir, storage.Options{}, nil, func(p storage.Problem) { problems = append(problems, p) })
+			var problems []verify.Problem
+			v, err := verify.Dataset(dir, storage.Options{}, nil, func(p verify.Problem) { problems = append(problems, p) })
 			if err != nil || v.Bad != 1 || len(problems) != 1 || problems[0].File != slashpath.Join(dir, tt.file) || !strings.Contains(problems[0].Err.Error(), want) {
 				// A wrong schema makes Verify report all three shards.
 				if tt.name != "another schema" || v.Bad != 3 {
@@ -380,7 +383,7 @@ func TestChecksumsDetectBitFlips(t *testing.T) {
 		} else if strings.Contains(err.Error(), "file is corrupt: its checksum is") {
 			quiet++
 		}
-		if v, err := storage.Verify(dir, storage.Options{}, nil, func(storage.Problem) {}); err != nil || v.Bad != 1 {
+		if v, err := verify.Dataset(dir, storage.Options{}, nil, func(verify.Problem) {}); err != nil || v.Bad != 1 {
 			t.Errorf("byte %d is damaged: %+v, %v", i, v, err)
 		}
 		if _, err := f.WriteAt([]byte{b}, int64(i)); err != nil {
@@ -408,14 +411,7 @@ func TestShardTruncatedAfterOpenIsDetected(t *testing.T) {
 		func(size int) int { return size - 1 },
 	} {
 		checkTruncationAfterOpen(t, rows, rows.Write(t, 200, 20), at)
-		dir := filepath.Join(t.TempDir(), "packed")
-		w, err := storage.Create(dir, storage.WriterConfig{RowsPerShard: 200, RowsPerBatch: 20})
-		if err == nil {
-			err = errors.Join(w.WritePacked(nil, rows.AllRows()...), w.Close())
-		}
-		if err != nil {
-			t.Fatal(err)
-		}
+		dir := writeShards(t, mapped.WriterConfig{RowsPerShard: 200, RowsPerBatch: 20, Pack: true}, nil, rows.AllRows())
 		checkTruncationAfterOpen(t, rows, dir, at)
 	}
 }
@@ -451,7 +447,7 @@ func checkTruncationAfterOpen(t *testing.T, rows storagetest.Table, dir string, 
 			t.Errorf("cut at %d of %d, samples %v: %v, want %s", truncatedSize(size), size, samples, err, want)
 		}
 	}
-	checkSamples(t, s, rows, 0, 199) // the other shard is unchanged
+	storagetest.CheckSamples(t, s, rows, 0, 199) // the other shard is unchanged
 	if n := alloc.inUse.Load(); n != 0 {
 		t.Errorf("%d slabs weren't released", n)
 	}
@@ -464,7 +460,7 @@ func TestReadLargeBatch(t *testing.T) {
 	dir := rows.Write(t, 0, 0)
 	s := storagetest.MustOpen(t, dir, storage.Options{})
 	all := []int{5, 2, 7, 0, 1, 3, 6, 4}
-	checkSamples(t, s, rows, all...)
+	storagetest.CheckSamples(t, s, rows, all...)
 	t.Run("truncated", func(t *testing.T) {
 		needs.ChangingOpenFiles(t)
 		if err := os.Truncate(filepath.Join(dir, "part-00000.arrow"), 3<<20); err != nil {
@@ -563,7 +559,7 @@ func TestReadLargeRows(t *testing.T) {
 		data[i] = uint8(i / size * 7)
 	}
 	dir := filepath.Join(t.TempDir(), "long")
-	w, err := storage.Create(dir, storage.WriterConfig{RowsPerShard: 5})
+	w, err := write.Create(dir, write.WriterConfig{RowsPerShard: 5})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
-	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -16,6 +15,9 @@ import (
 	"github.com/shardfeed/shardfeed/internal/files/mmap"
 	"github.com/shardfeed/shardfeed/internal/files/slashpath"
 	"github.com/shardfeed/shardfeed/internal/storage"
+	"github.com/shardfeed/shardfeed/internal/storage/format/ipcfile"
+	"github.com/shardfeed/shardfeed/internal/storage/mapped"
+	"github.com/shardfeed/shardfeed/internal/storage/verify"
 	"github.com/shardfeed/shardfeed/internal/storagetest"
 )
 
@@ -47,23 +49,30 @@ func writePackedAndPlain(t *testing.T, want storagetest.Table, nulls bool) (pack
 			}
 		}
 	}
-	var dirs []string
-	for _, write := range []func(*storage.Writer, [][]bool, ...batch.Column) error{(*storage.Writer).WritePacked, (*storage.Writer).WriteMasked} {
-		dir := slashpath.Join(t.TempDir(), "shards")
-		w, err := storage.Create(dir, storage.WriterConfig{RowsPerShard: 130, RowsPerBatch: 50})
-		if err != nil {
-			t.Fatal(err)
-		}
-		defer w.Abort()
-		if err := write(w, null, want.AllRows()...); err != nil {
-			t.Fatal(err)
-		}
-		if err := w.Close(); err != nil {
-			t.Fatal(err)
-		}
-		dirs = append(dirs, dir)
+	cfg := mapped.WriterConfig{RowsPerShard: 130, RowsPerBatch: 50}
+	plain = writeShards(t, cfg, null, want.AllRows())
+	cfg.Pack = true
+	return writeShards(t, cfg, null, want.AllRows()), plain
+}
+
+// writeShards writes columns to a new directory. With cfg.Pack, it stores small columns together in row-major order,
+// as the cache does. null[c][r] indicates whether row r of column c is null.
+func writeShards(tb testing.TB, cfg mapped.WriterConfig, null [][]bool, columns []batch.Column) (dir string) {
+	tb.Helper()
+	dir = slashpath.Join(tb.TempDir(), "shards")
+	w, err := mapped.Create(dir, cfg)
+	if err != nil {
+		tb.Fatal(err)
 	}
-	return dirs[0], dirs[1]
+	defer w.Abort()
+	var masks []ipcfile.Null
+	for _, rows := range null {
+		masks = append(masks, ipcfile.Null{Rows: rows})
+	}
+	if err := errors.Join(w.Write(columns, masks), w.Close()); err != nil {
+		tb.Fatal(err)
+	}
+	return dir
 }
 
 // randomSamples returns a list of random row indexes, followed by a run of consecutive indexes.
@@ -98,7 +107,7 @@ func TestPackedShardsMatchPlainShards(t *testing.T) {
 		if nulls { // Verify is checked only for shards without nulls
 			continue
 		}
-		if v, err := storage.Verify(packed, storage.Options{}, nil, func(p storage.Problem) { t.Error(p) }); err != nil || v.Rows != want.Rows {
+		if v, err := verify.Dataset(packed, storage.Options{}, nil, func(p verify.Problem) { t.Error(p) }); err != nil || v.Rows != want.Rows {
 			t.Errorf("Verify found %+v, %v", v, err)
 		}
 	}
@@ -260,18 +269,7 @@ func BenchmarkTable(b *testing.B) {
 	}
 	dirs := map[bool]string{}
 	for _, pack := range []bool{false, true} {
-		dirs[pack] = filepath.Join(b.TempDir(), "shards")
-		w, err := storage.Create(dirs[pack], storage.WriterConfig{})
-		if err != nil {
-			b.Fatal(err)
-		}
-		write := w.Write
-		if pack {
-			write = func(columns ...batch.Column) error { return w.WritePacked(nil, columns...) }
-		}
-		if err := errors.Join(write(columns...), w.Close()); err != nil {
-			b.Fatal(err)
-		}
+		dirs[pack] = writeShards(b, mapped.WriterConfig{Pack: pack}, nil, columns)
 	}
 	order := rand.New(rand.NewPCG(1, 2)).Perm(rows)
 	out := make([]byte, size*numbers*4)

@@ -15,6 +15,7 @@ import (
 	"github.com/shardfeed/shardfeed/internal/base/lazy"
 	"github.com/shardfeed/shardfeed/internal/files/slashpath"
 	"github.com/shardfeed/shardfeed/internal/storage"
+	"github.com/shardfeed/shardfeed/internal/storage/verify"
 	"github.com/shardfeed/shardfeed/internal/testsupport/hubtest"
 	"github.com/shardfeed/shardfeed/internal/testsupport/long"
 )
@@ -53,7 +54,7 @@ var RowCounters = map[string]func(path string, opts storage.Options) (int, error
 		return w.Len(), nil
 	},
 	"verify": func(path string, opts storage.Options) (int, error) {
-		v, err := storage.Verify(path, opts, nil, func(p storage.Problem) { opts.Warn("bad: " + p.String()) })
+		v, err := verify.Dataset(path, opts, nil, func(p verify.Problem) { opts.Warn("bad: " + p.String()) })
 		return v.Rows, err
 	},
 }

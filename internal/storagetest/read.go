@@ -14,6 +14,7 @@ import (
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/encoding/stabletext"
 	"github.com/shardfeed/shardfeed/internal/storage"
+	"github.com/shardfeed/shardfeed/internal/storage/write"
 )
 
 // ReadInt64Column reads the given rows from table, and returns the values in the named column as int64.
@@ -32,7 +33,7 @@ func ReadInt64Column(t *testing.T, table *storage.Table, column string, rows ...
 func CopyRowsToShards(t *testing.T, from *storage.Table, rows []int, perShard int) (dir string) {
 	t.Helper()
 	dir = filepath.Join(t.TempDir(), "copy")
-	w, err := storage.Create(dir, storage.WriterConfig{RowsPerShard: perShard})
+	w, err := write.Create(dir, write.WriterConfig{RowsPerShard: perShard})
 	if err != nil {
 		t.Fatal(err)
 	}

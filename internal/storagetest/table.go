@@ -6,7 +6,7 @@ import (
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/files/slashpath"
-	"github.com/shardfeed/shardfeed/internal/storage"
+	"github.com/shardfeed/shardfeed/internal/storage/write"
 )
 
 // Table is an in-memory table of random values. Tests write it to shards, and use it as the expected result when
@@ -56,7 +56,7 @@ func (t Table) Slice(first, end int) (columns []batch.Column) {
 func (t Table) Write(tb testing.TB, rowsPerShard, rowsPerBatch int) string {
 	tb.Helper()
 	dir := slashpath.Join(tb.TempDir(), "shards")
-	w, err := storage.Create(dir, storage.WriterConfig{RowsPerShard: rowsPerShard, RowsPerBatch: rowsPerBatch})
+	w, err := write.Create(dir, write.WriterConfig{RowsPerShard: rowsPerShard, RowsPerBatch: rowsPerBatch})
 	if err != nil {
 		tb.Fatal(err)
 	}

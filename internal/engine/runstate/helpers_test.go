@@ -10,6 +10,7 @@ import (
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/engine/view"
 	"github.com/shardfeed/shardfeed/internal/storage"
+	"github.com/shardfeed/shardfeed/internal/storage/write"
 	"github.com/shardfeed/shardfeed/sampler"
 )
 
@@ -18,7 +19,7 @@ import (
 func newSource(t *testing.T, name string, rows int) view.Source {
 	t.Helper()
 	dir := filepath.Join(t.TempDir(), name)
-	w, err := storage.Create(dir, storage.WriterConfig{RowsPerShard: 2})
+	w, err := write.Create(dir, write.WriterConfig{RowsPerShard: 2})
 	if err != nil {
 		t.Fatal(err)
 	}

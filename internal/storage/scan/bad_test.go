@@ -13,6 +13,7 @@ import (
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/files/slashpath"
 	"github.com/shardfeed/shardfeed/internal/storage"
+	"github.com/shardfeed/shardfeed/internal/storage/write"
 	"github.com/shardfeed/shardfeed/internal/storagetest/streamtest"
 	"github.com/shardfeed/shardfeed/internal/testsupport/testserver"
 )
@@ -173,7 +174,7 @@ func TestInterruptedDownloadIsRetried(t *testing.T) {
 
 func TestMissingShardIsDetected(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "shards")
-	w, err := storage.Create(dir, storage.WriterConfig{RowsPerShard: 2})
+	w, err := write.Create(dir, write.WriterConfig{RowsPerShard: 2})
 	must(t, err)
 	must(t, w.Write(batch.Values("id", make([]int64, 6))))
 	must(t, w.Close())

@@ -16,6 +16,7 @@ import (
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/files/slashpath"
 	"github.com/shardfeed/shardfeed/internal/storage"
+	"github.com/shardfeed/shardfeed/internal/storage/write"
 	"github.com/shardfeed/shardfeed/internal/storagetest/streamtest"
 	_ "github.com/shardfeed/shardfeed/internal/testsupport/testenv"
 )
@@ -97,7 +98,7 @@ func TestStreamNestedParquetColumns(t *testing.T) {
 
 func TestStreamReadsShardFiles(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "shards")
-	w, err := storage.Create(dir, storage.WriterConfig{RowsPerShard: 3})
+	w, err := write.Create(dir, write.WriterConfig{RowsPerShard: 3})
 	must(t, err)
 	must(t, w.Write(batch.Values("id", []int16{0, 1, 2, 3, 4}), batch.Ragged("tokens", [][]int32{{1}, {}, {2, 3}, {4}, {5, 6}}), batch.Values("pair", make([]float32, 10), 2)))
 	must(t, w.Close())

@@ -9,6 +9,7 @@ import (
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/storage"
+	"github.com/shardfeed/shardfeed/internal/storage/verify"
 	"github.com/shardfeed/shardfeed/internal/storagetest"
 )
 
@@ -54,7 +55,7 @@ func TestReleasedIndexKeepsItsRows(t *testing.T) {
 			}
 
 			problems := ""
-			sum, err := storage.Verify(path, opts, nil, func(p storage.Problem) { problems += p.String() })
+			sum, err := verify.Dataset(path, opts, nil, func(p verify.Problem) { problems += p.String() })
 			if err != nil || (sum.Bad > 0) != (c.problem != "") || !strings.Contains(problems, c.problem) {
 				t.Errorf("Verify returned %+v and %v, and reported %q; want %q", sum, err, problems, c.problem)
 			}
@@ -66,7 +67,7 @@ func TestReleasedIndexKeepsItsRows(t *testing.T) {
 // nested.index. In the other two, it mistook a class or a sample's name for the split.
 func TestVerifyRechecksReleasedIndexesOfImages(t *testing.T) {
 	for name, isWrong := range map[string]bool{"nested": false, "vehicles": true, "names": true} {
-		sum, err := storage.Verify("../testdata/v0.12.0/"+name+".index", storage.Options{Warn: func(string) {}}, nil, func(storage.Problem) {})
+		sum, err := verify.Dataset("../testdata/v0.12.0/"+name+".index", storage.Options{Warn: func(string) {}}, nil, func(verify.Problem) {})
 		if err != nil || (sum.Bad > 0) != isWrong {
 			t.Errorf("%s: Verify returned %+v and %v; want a bad file: %t", name, sum, err, isWrong)
 		}

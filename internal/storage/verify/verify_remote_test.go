@@ -16,14 +16,15 @@ import (
 	"testing"
 
 	"github.com/shardfeed/shardfeed/internal/storage"
+	"github.com/shardfeed/shardfeed/internal/storage/verify"
 	"github.com/shardfeed/shardfeed/internal/testsupport/testserver"
 )
 
 // verifyAndNameBadFiles verifies the dataset at url, and returns the base names of its bad files.
-func verifyAndNameBadFiles(t *testing.T, url string) (storage.Verified, []string) {
+func verifyAndNameBadFiles(t *testing.T, url string) (verify.Totals, []string) {
 	t.Helper()
 	var bad []string
-	v, err := storage.Verify(url, storage.Options{}, nil, func(p storage.Problem) { bad = append(bad, path.Base(p.File)) })
+	v, err := verify.Dataset(url, storage.Options{}, nil, func(p verify.Problem) { bad = append(bad, path.Base(p.File)) })
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -43,7 +44,7 @@ func TestVerifyReportsEveryArchivedImage(t *testing.T) {
 	server.SetFault(testserver.If(func(r *http.Request) bool { return slices.Contains(archived, path.Base(r.URL.Path)) },
 		testserver.Status(http.StatusConflict, "InvalidObjectState")))
 	v, bad := verifyAndNameBadFiles(t, "s3://"+bucket.Name+"/d/")
-	if want := (storage.Verified{Files: numImages, Bad: len(archived), Rows: numImages - len(archived)}); v != want || !slices.Equal(bad, archived) {
+	if want := (verify.Totals{Files: numImages, Bad: len(archived), Rows: numImages - len(archived)}); v != want || !slices.Equal(bad, archived) {
 		t.Errorf("got %+v with the bad files %q, want %+v and %q", v, bad, want, archived)
 	}
 }

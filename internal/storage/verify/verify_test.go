@@ -16,6 +16,7 @@ import (
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/files/slashpath"
 	"github.com/shardfeed/shardfeed/internal/storage"
+	"github.com/shardfeed/shardfeed/internal/storage/verify"
 	"github.com/shardfeed/shardfeed/internal/storagetest"
 	"github.com/shardfeed/shardfeed/internal/testsupport/long"
 	"github.com/shardfeed/shardfeed/internal/testsupport/mutate"
@@ -23,23 +24,23 @@ import (
 
 func TestVerifyCountsFilesAndRows(t *testing.T) {
 	dir := storagetest.NewImageTable(25).Write(t, 10, 3)
-	none := func(p storage.Problem) { t.Error(p) }
+	none := func(p verify.Problem) { t.Error(p) }
 	for _, path := range []string{dir, filepath.Join(dir, "*.arrow")} {
-		if v, err := storage.Verify(path, storage.Options{}, nil, none); err != nil || v != (storage.Verified{Files: 3, Rows: 25}) {
+		if v, err := verify.Dataset(path, storage.Options{}, nil, none); err != nil || v != (verify.Totals{Files: 3, Rows: 25}) {
 			t.Errorf("Verify(%s) = %+v, %v; want 3 files and 25 rows", path, v, err)
 		}
 	}
-	if v, err := storage.Verify(filepath.Join(dir, "part-00002.arrow"), storage.Options{}, nil, none); err != nil || v != (storage.Verified{Files: 1, Rows: 5}) {
+	if v, err := verify.Dataset(filepath.Join(dir, "part-00002.arrow"), storage.Options{}, nil, none); err != nil || v != (verify.Totals{Files: 1, Rows: 5}) {
 		t.Errorf("one file: %+v, %v", v, err)
 	}
 	if err := os.Remove(filepath.Join(dir, "index.json")); err != nil {
 		t.Fatal(err)
 	}
-	if v, err := storage.Verify(dir, storage.Options{}, nil, none); err != nil || v != (storage.Verified{Files: 3, Rows: 25}) {
+	if v, err := verify.Dataset(dir, storage.Options{}, nil, none); err != nil || v != (verify.Totals{Files: 3, Rows: 25}) {
 		t.Errorf("without index.json: %+v, %v", v, err)
 	}
 	for _, path := range []string{t.TempDir(), filepath.Join(dir, "none"), filepath.Join(dir, "none*")} {
-		if v, err := storage.Verify(path, storage.Options{}, nil, none); !errors.Is(err, fs.ErrNotExist) || v != (storage.Verified{}) {
+		if v, err := verify.Dataset(path, storage.Options{}, nil, none); !errors.Is(err, fs.ErrNotExist) || v != (verify.Totals{}) {
 			t.Errorf("Verify(%s) = %+v, %v; want fs.ErrNotExist", path, v, err)
 		}
 	}
@@ -81,7 +82,7 @@ func TestVerifyReportsEachBadFileOnce(t *testing.T) {
 		t.Fatal(err)
 	}
 	var got []string
-	v, err := storage.Verify(dir, storage.Options{}, nil, func(p storage.Problem) { got = append(got, p.String()) })
+	v, err := verify.Dataset(dir, storage.Options{}, nil, func(p verify.Problem) { got = append(got, p.String()) })
 	want := []string{
 		shard("0") + ": file is missing, ",
 		shard("1") + ": file is corrupt: its checksum is ",
@@ -145,8 +146,8 @@ func TestVerifyReportsSchemaMismatch(t *testing.T) {
 		}
 	}
 	var got []string
-	v, err := storage.Verify(dir, storage.Options{}, nil, func(p storage.Problem) { got = append(got, p.String()) })
-	if err != nil || v != (storage.Verified{Files: 3, Bad: 1, Rows: 6}) || !strings.Contains(strings.Join(got, "\n"), "b.arrow: ") {
+	v, err := verify.Dataset(dir, storage.Options{}, nil, func(p verify.Problem) { got = append(got, p.String()) })
+	if err != nil || v != (verify.Totals{Files: 3, Bad: 1, Rows: 6}) || !strings.Contains(strings.Join(got, "\n"), "b.arrow: ") {
 		t.Errorf("Verify = %+v, %v with problems %q; want 3 files and 6 rows, with only b.arrow bad", v, err, got)
 	}
 }
@@ -160,7 +161,7 @@ func TestVerifyReportsUnsupportedColumnTypes(t *testing.T) {
 		t.Fatalf("test files = %q, error %v; want at least 20", names, err)
 	}
 	for _, name := range names {
-		v, err := storage.Verify(name, storage.Options{}, nil, func(p storage.Problem) {
+		v, err := verify.Dataset(name, storage.Options{}, nil, func(p verify.Problem) {
 			if !errors.Is(p.Err, storage.ErrUnsupported) || !strings.Contains(p.String(), "unsupported") || p.File != filepath.ToSlash(name) {
 				t.Error(p)
 			}
@@ -182,7 +183,7 @@ func TestVerifyReportsUnsupportedColumnTypes(t *testing.T) {
 // -1 if Open fails.
 func tryReadFile(tb testing.TB, name string) (rows int) {
 	name = filepath.ToSlash(name)
-	v, err := storage.Verify(name, storage.Options{}, nil, func(p storage.Problem) {
+	v, err := verify.Dataset(name, storage.Options{}, nil, func(p verify.Problem) {
 		if p.Err == nil || p.File != name {
 			tb.Errorf("problem = %+v, want an error for %s", p, name)
 		}
@@ -330,8 +331,8 @@ func TestVerifyDecodesNonArrowFiles(t *testing.T) {
 	cache := t.TempDir()
 	t.Setenv("SHARDFEED_CACHE", cache)
 	dir := storagetest.WriteIDXFiles(t, 5, 5, 5, 5)
-	none := func(p storage.Problem) { t.Error(p) }
-	if v, err := storage.Verify(dir, storage.Options{}, nil, none); err != nil || v != (storage.Verified{Files: 4, Rows: 20}) {
+	none := func(p verify.Problem) { t.Error(p) }
+	if v, err := verify.Dataset(dir, storage.Options{}, nil, none); err != nil || v != (verify.Totals{Files: 4, Rows: 20}) {
 		t.Errorf("Verify = %+v, %v; want 4 files and 20 rows", v, err)
 	}
 	file := func(i string) string { return slashpath.Join(dir, i+".idx") }
@@ -343,9 +344,9 @@ func TestVerifyDecodesNonArrowFiles(t *testing.T) {
 		t.Fatal(err)
 	}
 	var got []string
-	v, err := storage.Verify(dir, storage.Options{}, nil, func(p storage.Problem) { got = append(got, p.String()) })
+	v, err := verify.Dataset(dir, storage.Options{}, nil, func(p verify.Problem) { got = append(got, p.String()) })
 	want := []string{file("002") + " is not an IDX file", file("001") + ": row 3: the file is truncated"}
-	if err != nil || v != (storage.Verified{Files: 4, Bad: 2, Rows: 10}) || len(got) != 2 || !strings.Contains(got[0], want[0]) || !strings.HasPrefix(got[1], want[1]) {
+	if err != nil || v != (verify.Totals{Files: 4, Bad: 2, Rows: 10}) || len(got) != 2 || !strings.Contains(got[0], want[0]) || !strings.HasPrefix(got[1], want[1]) {
 		t.Errorf("Verify = %+v, %v with problems %q; want 4 files, 10 rows and problems %q", v, err, got, want)
 	}
 	if left, _ := os.ReadDir(cache); len(left) > 0 {

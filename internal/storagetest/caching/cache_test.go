@@ -11,6 +11,7 @@ import (
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/files/disk"
 	"github.com/shardfeed/shardfeed/internal/storage"
+	"github.com/shardfeed/shardfeed/internal/storage/write"
 	"github.com/shardfeed/shardfeed/internal/storagetest"
 	"github.com/shardfeed/shardfeed/internal/testsupport/needs"
 )
@@ -95,7 +96,7 @@ func TestJoinDoesNotOverwriteExistingFiles(t *testing.T) {
 	for _, name := range []string{"part-00001.arrow", "index.json"} {
 		dir, table := t.TempDir(), storagetest.NewImageTable(10).Write(t, 4, 0)
 		storagetest.WriteUserFiles(t, dir, name)
-		if err := storage.Join(dir, table); !errors.Is(err, os.ErrExist) || !strings.Contains(err.Error(), name) {
+		if err := write.Join(dir, table); !errors.Is(err, os.ErrExist) || !strings.Contains(err.Error(), name) {
 			t.Fatalf("Join over %s: %v", name, err)
 		}
 		storagetest.MustOpen(t, table, storage.Options{Checksums: true}) // the failed Join must not have moved any shards

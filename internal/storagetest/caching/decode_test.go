@@ -23,6 +23,7 @@ import (
 	"github.com/shardfeed/shardfeed/internal/files/disk"
 	"github.com/shardfeed/shardfeed/internal/files/slashpath"
 	"github.com/shardfeed/shardfeed/internal/storage"
+	"github.com/shardfeed/shardfeed/internal/storage/write"
 	"github.com/shardfeed/shardfeed/internal/storagetest"
 	"github.com/shardfeed/shardfeed/internal/testsupport/needs"
 	"github.com/shardfeed/shardfeed/sampler"
@@ -166,7 +167,7 @@ func TestParquetNullListElementRequiresFill(t *testing.T) {
 // The error for a null value reports the row number within the file, not within the record batch.
 func TestNullErrorReportsRowNumberInFile(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "shards")
-	w, err := storage.Create(dir, storage.WriterConfig{RowsPerBatch: 50})
+	w, err := write.Create(dir, write.WriterConfig{RowsPerBatch: 50})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -7,6 +7,8 @@ import (
 	"testing"
 
 	"github.com/shardfeed/shardfeed/internal/storage"
+	"github.com/shardfeed/shardfeed/internal/storage/verify"
+	"github.com/shardfeed/shardfeed/internal/storage/write"
 	"github.com/shardfeed/shardfeed/internal/storagetest"
 )
 
@@ -24,7 +26,7 @@ func TestNoFileDescriptorOrMappingLeaks(t *testing.T) {
 		t.Errorf("after Close: %q", got)
 	}
 
-	if _, err := storage.Verify(dir, storage.Options{}, nil, func(p storage.Problem) { t.Error(p) }); err != nil {
+	if _, err := verify.Dataset(dir, storage.Options{}, nil, func(p verify.Problem) { t.Error(p) }); err != nil {
 		t.Error(err)
 	}
 	for _, shard := range []string{"part-00002.arrow", "part-00001.arrow", "part-00000.arrow"} {
@@ -36,7 +38,7 @@ func TestNoFileDescriptorOrMappingLeaks(t *testing.T) {
 				t.Errorf("Open of the truncated %s: no error", shard)
 			}
 		}
-		if _, err := storage.Verify(dir, storage.Options{}, nil, func(storage.Problem) {}); err != nil {
+		if _, err := verify.Dataset(dir, storage.Options{}, nil, func(verify.Problem) {}); err != nil {
 			t.Error(err)
 		}
 	}
@@ -45,8 +47,8 @@ func TestNoFileDescriptorOrMappingLeaks(t *testing.T) {
 	}
 
 	parent := t.TempDir()
-	for _, end := range []func(*storage.Writer) error{(*storage.Writer).Abort, (*storage.Writer).Close} {
-		w, err := storage.Create(filepath.Join(parent, "shards"), storage.WriterConfig{RowsPerShard: 10})
+	for _, end := range []func(*write.Writer) error{(*write.Writer).Abort, (*write.Writer).Close} {
+		w, err := write.Create(filepath.Join(parent, "shards"), write.WriterConfig{RowsPerShard: 10})
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -12,6 +12,7 @@ import (
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/storage"
+	"github.com/shardfeed/shardfeed/internal/storage/verify"
 	"github.com/shardfeed/shardfeed/internal/testsupport/testserver"
 )
 
@@ -88,7 +89,7 @@ func TestSignedURLs(t *testing.T) {
 			t.Errorf("Open of %s: %v", path, err)
 		}
 		said := ""
-		if _, err := storage.Verify(root+path, storage.Options{}, nil, func(p storage.Problem) { said += p.File + p.Err.Error() }); err != nil {
+		if _, err := verify.Dataset(root+path, storage.Options{}, nil, func(p verify.Problem) { said += p.File + p.Err.Error() }); err != nil {
 			said += err.Error()
 		}
 		if said == "" || strings.Contains(said, "hush") {

@@ -13,6 +13,7 @@ import (
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/storage"
+	"github.com/shardfeed/shardfeed/internal/storage/verify"
 	"github.com/shardfeed/shardfeed/internal/storagetest"
 )
 
@@ -108,7 +109,7 @@ func TestNPZSplitsInCacheIndexAndStream(t *testing.T) {
 			t.Errorf("the stream of %s has %d rows and the error %v, want %d rows", c.split, rows, err, len(digits))
 		}
 	}
-	if sum, err := storage.Verify(dir, storage.Options{}, nil, func(p storage.Problem) { t.Error(p) }); sum.Rows != 7 || err != nil {
+	if sum, err := verify.Dataset(dir, storage.Options{}, nil, func(p verify.Problem) { t.Error(p) }); sum.Rows != 7 || err != nil {
 		t.Errorf("Verify returns %+v and %v, want 7 rows", sum, err)
 	}
 }

@@ -7,6 +7,7 @@ import (
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/storage"
+	"github.com/shardfeed/shardfeed/internal/storage/verify"
 	"github.com/shardfeed/shardfeed/internal/storagetest"
 )
 
@@ -28,8 +29,8 @@ func TestZeroByteCompressedFilesAreReported(t *testing.T) {
 	refusalOf(t, storagetest.WriteFiles(t, t.TempDir(), lines), storage.Options{SkipBad: 1}, "1.jsonl.zst has 0 bytes")
 	lines["3.jsonl.gz"] = storagetest.CompressByExtension(t, ".gz", "")
 	var bad []string
-	v, err := storage.Verify(storagetest.WriteFiles(t, t.TempDir(), lines), storage.Options{}, nil, func(p storage.Problem) { bad = append(bad, p.File) })
-	if err != nil || v != (storage.Verified{Files: 4, Bad: 1, Rows: 4}) || !strings.HasSuffix(fmt.Sprint(bad), "/1.jsonl.zst]") {
+	v, err := verify.Dataset(storagetest.WriteFiles(t, t.TempDir(), lines), storage.Options{}, nil, func(p verify.Problem) { bad = append(bad, p.File) })
+	if err != nil || v != (verify.Totals{Files: 4, Bad: 1, Rows: 4}) || !strings.HasSuffix(fmt.Sprint(bad), "/1.jsonl.zst]") {
 		t.Errorf("Verify = %+v, bad files %q, error %v; want 4 files and 4 rows, with only 1.jsonl.zst bad", v, bad, err)
 	}
 }

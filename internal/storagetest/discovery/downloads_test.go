@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"github.com/shardfeed/shardfeed/internal/storage"
+	"github.com/shardfeed/shardfeed/internal/storage/verify"
 	"github.com/shardfeed/shardfeed/internal/storagetest"
 	"github.com/shardfeed/shardfeed/internal/testsupport/long"
 	"github.com/shardfeed/shardfeed/internal/testsupport/needs"
@@ -34,7 +35,7 @@ func checkWarningEverywhere(t *testing.T, path string, opts storage.Options, row
 		err = stream.Close()
 	}
 	check("stream", err)
-	_, err = storage.Verify(path, opts, nil, func(p storage.Problem) { t.Error(p) })
+	_, err = verify.Dataset(path, opts, nil, func(p verify.Problem) { t.Error(p) })
 	check("verification", err)
 }
 
@@ -123,7 +124,7 @@ func TestAnnexedFileThatWasNotDownloaded(t *testing.T) {
 						}
 					}
 					said := ""
-					_, err := storage.Verify(dir, storage.Options{}, nil, func(p storage.Problem) { said += p.String() })
+					_, err := verify.Dataset(dir, storage.Options{}, nil, func(p verify.Problem) { said += p.String() })
 					if !strings.Contains(fmt.Sprint(said, err), "git annex get") {
 						t.Errorf("verifying the pointer %s: %s, %v", name, said, err)
 					}

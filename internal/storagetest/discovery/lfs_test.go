@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/shardfeed/shardfeed/internal/storage"
+	"github.com/shardfeed/shardfeed/internal/storage/verify"
 	"github.com/shardfeed/shardfeed/internal/storagetest"
 )
 
@@ -30,7 +31,7 @@ func TestLFSPointerIsDetectedInEveryFormat(t *testing.T) {
 			checkLFSPointerError(t, path, name, storage.Options{})
 		}
 		said := ""
-		_, err := storage.Verify(dir, storage.Options{}, nil, func(p storage.Problem) { said += p.String() })
+		_, err := verify.Dataset(dir, storage.Options{}, nil, func(p verify.Problem) { said += p.String() })
 		if !strings.Contains(fmt.Sprint(said, err), "git lfs pull") {
 			t.Errorf("verifying %s: %s, %v", name, said, err)
 		}

@@ -10,6 +10,7 @@ import (
 
 	"github.com/shardfeed/shardfeed/internal/files/cachedir"
 	"github.com/shardfeed/shardfeed/internal/storage"
+	"github.com/shardfeed/shardfeed/internal/storage/verify"
 	"github.com/shardfeed/shardfeed/internal/storagetest"
 	"github.com/shardfeed/shardfeed/internal/testsupport/hubtest"
 )
@@ -42,7 +43,7 @@ func TestManifestDeterminesWhichFilesAreRead(t *testing.T) {
 		t.Errorf("a directory and its copy have %d rows, want 20", got)
 	}
 	var problem string
-	v, err := storage.Verify("a", storage.Options{}, nil, func(p storage.Problem) { problem = p.String() })
+	v, err := verify.Dataset("a", storage.Options{}, nil, func(p verify.Problem) { problem = p.String() })
 	if err != nil || v.Rows != 10 || v.Bad != 1 || !strings.Contains(problem, "part-00003.arrow: file is not listed in a/index.json") {
 		t.Errorf("Verify: %+v, %v, %s", v, err, problem)
 	}

@@ -10,13 +10,14 @@ import (
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/storage"
+	"github.com/shardfeed/shardfeed/internal/storage/write"
 )
 
 // This file checks results for which the standard library differs between releases of Go.
 
 func TestManifestCutBetweenValuesIsCalledTruncated(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "out")
-	w, err := storage.Create(dir, storage.WriterConfig{})
+	w, err := write.Create(dir, write.WriterConfig{})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -16,6 +16,7 @@ import (
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/storage"
+	"github.com/shardfeed/shardfeed/internal/storage/verify"
 	"github.com/shardfeed/shardfeed/internal/storagetest"
 	"github.com/shardfeed/shardfeed/internal/testsupport/long"
 	"github.com/shardfeed/shardfeed/internal/testsupport/testserver"
@@ -62,7 +63,7 @@ func TestIndexMatchesDirectReadForEveryFormat(t *testing.T) {
 			}
 			opts.Whole = true
 			storagetest.CheckSameContent(t, data, opts, opts, file)
-			if v, err := storage.Verify(file, storagetest.QuietOptions(t, storage.Options{}), nil, func(p storage.Problem) { t.Error(p) }); err != nil || v.Rows != table.Len() {
+			if v, err := verify.Dataset(file, storagetest.QuietOptions(t, storage.Options{}), nil, func(p verify.Problem) { t.Error(p) }); err != nil || v.Rows != table.Len() {
 				t.Errorf("Verify = %+v, %v", v, err)
 			}
 		})

@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/shardfeed/shardfeed/internal/storage"
+	"github.com/shardfeed/shardfeed/internal/storage/verify"
 	"github.com/shardfeed/shardfeed/internal/storagetest"
 )
 
@@ -44,7 +45,7 @@ func TestReleasedIndexKeepsTheRowsThatItCounted(t *testing.T) {
 			}
 
 			problems := ""
-			sum, err := storage.Verify(path, opts, nil, func(p storage.Problem) { problems += p.String() })
+			sum, err := verify.Dataset(path, opts, nil, func(p verify.Problem) { problems += p.String() })
 			if err != nil || sum.Bad == 0 || !strings.Contains(problems, "the index needs to be built again") {
 				t.Errorf("Verify returned %+v and %v, and reported %q; want the advice to build the index again", sum, err, problems)
 			}

@@ -9,6 +9,8 @@ import (
 
 	"github.com/shardfeed/shardfeed/internal/files/slashpath"
 	"github.com/shardfeed/shardfeed/internal/storage"
+	"github.com/shardfeed/shardfeed/internal/storage/verify"
+	"github.com/shardfeed/shardfeed/internal/storage/write"
 	"github.com/shardfeed/shardfeed/internal/storagetest"
 	"github.com/shardfeed/shardfeed/internal/testsupport/testserver"
 )
@@ -40,7 +42,7 @@ func checkStoredLengths(t *testing.T, s *storage.Table, column string) {
 
 func TestStoredSequenceLengthsMatchRows(t *testing.T) {
 	dir := t.TempDir()
-	if err := storage.Join(dir, storagetest.NewRaggedTable(50).Write(t, 20, 3), storagetest.NewRaggedTable(0).Write(t, 0, 0), storagetest.NewRaggedTable(31).Write(t, 9, 0)); err != nil {
+	if err := write.Join(dir, storagetest.NewRaggedTable(50).Write(t, 20, 3), storagetest.NewRaggedTable(0).Write(t, 0, 0), storagetest.NewRaggedTable(31).Write(t, 9, 0)); err != nil {
 		t.Fatal(err)
 	}
 	checkStoredLengths(t, storagetest.MustOpen(t, dir, storage.Options{}), "tokens")
@@ -89,7 +91,7 @@ func TestStaleOrCorruptSequenceLengthsAreNotUsed(t *testing.T) {
 		if counts != nil || !strings.Contains(said, c.want) || c.want == "" && said != "" {
 			t.Errorf("got counts, or %q instead of %q", said, c.want)
 		}
-		if v, err := storage.Verify(dir, storage.Options{Warn: func(string) {}}, nil, func(storage.Problem) {}); err != nil || v.Bad != c.bad {
+		if v, err := verify.Dataset(dir, storage.Options{Warn: func(string) {}}, nil, func(verify.Problem) {}); err != nil || v.Bad != c.bad {
 			t.Errorf("%q: Verify gives %+v, %v", c.want, v, err)
 		}
 	}

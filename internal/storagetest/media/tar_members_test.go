@@ -13,6 +13,7 @@ import (
 
 	"github.com/shardfeed/shardfeed/internal/storage"
 	"github.com/shardfeed/shardfeed/internal/storage/format"
+	"github.com/shardfeed/shardfeed/internal/storage/verify"
 	"github.com/shardfeed/shardfeed/internal/storagetest"
 )
 
@@ -76,7 +77,7 @@ func checkReadersRefuse(t *testing.T, path string, rows int, want string) {
 	check("index", err)
 	var problems []error
 	opts.Split = "train" // by default, all splits are verified
-	_, err = storage.Verify(path, opts, nil, func(p storage.Problem) { problems = append(problems, p.Err) })
+	_, err = verify.Dataset(path, opts, nil, func(p verify.Problem) { problems = append(problems, p.Err) })
 	if err = errors.Join(append(problems, err)...); err == nil || !regexp.MustCompile(want).MatchString(err.Error()) {
 		t.Errorf("verification of %s: got %v, want %q", path, err, want)
 	}
@@ -208,7 +209,7 @@ func TestSplitsInLaterTarArchivesAreRefused(t *testing.T) {
 			t.Errorf("%q: got %v", path, err)
 		}
 	}
-	if v, err := storage.Verify(dir, opts, nil, func(storage.Problem) {}); v.Bad != 1 || err != nil {
+	if v, err := verify.Dataset(dir, opts, nil, func(verify.Problem) {}); v.Bad != 1 || err != nil {
 		t.Errorf("verification: got %+v and %v, want one problem", v, err)
 	}
 }

@@ -20,6 +20,7 @@ import (
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/storage"
+	"github.com/shardfeed/shardfeed/internal/storage/verify"
 	"github.com/shardfeed/shardfeed/internal/storagetest"
 	"github.com/shardfeed/shardfeed/internal/testsupport/long"
 	"github.com/shardfeed/shardfeed/internal/testsupport/testserver"
@@ -188,8 +189,8 @@ func TestReleasedIndexOfZipKeepsItsRows(t *testing.T) {
 		t.Errorf("got %q, %v; want %q", got, err, want)
 	}
 	var problems []error
-	report := func(p storage.Problem) { problems = append(problems, p.Err) }
-	_, err := storage.Verify("../../storage/testdata/v0.12.0/zip.index", storagetest.QuietOptions(t, storage.Options{}), nil, report)
+	report := func(p verify.Problem) { problems = append(problems, p.Err) }
+	_, err := verify.Dataset("../../storage/testdata/v0.12.0/zip.index", storagetest.QuietOptions(t, storage.Options{}), nil, report)
 	if err != nil || !strings.Contains(fmt.Sprint(problems), "built again") {
 		t.Errorf("verification: got %v, %v; want the advice to build the index again", problems, err)
 	}

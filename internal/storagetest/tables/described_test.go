@@ -7,6 +7,7 @@ import (
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/storage"
+	"github.com/shardfeed/shardfeed/internal/storage/verify"
 	"github.com/shardfeed/shardfeed/internal/storagetest"
 )
 
@@ -22,7 +23,7 @@ func TestTruncatedTokenFileIsReportedWithOldIndex(t *testing.T) {
 			t.Errorf("CopyFiles is %t: got %v, want an error about the size", opts.CopyFiles, err)
 		}
 	}
-	if sum, err := storage.Verify(file, opts, nil, func(storage.Problem) {}); sum.Bad == 0 && err == nil {
+	if sum, err := verify.Dataset(file, opts, nil, func(verify.Problem) {}); sum.Bad == 0 && err == nil {
 		t.Errorf("Verify returns %+v and %v, want a bad file or an error", sum, err)
 	}
 }

@@ -11,6 +11,8 @@ import (
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/storage"
+	"github.com/shardfeed/shardfeed/internal/storage/verify"
+	"github.com/shardfeed/shardfeed/internal/storage/write"
 	"github.com/shardfeed/shardfeed/internal/storagetest"
 )
 
@@ -174,7 +176,7 @@ func TestClassFile(t *testing.T) {
 	var tables []string
 	for range 2 {
 		dir := t.TempDir() + "/table"
-		w, err := storage.Create(dir, storage.WriterConfig{Classes: map[string][]string{"y": names}})
+		w, err := write.Create(dir, write.WriterConfig{Classes: map[string][]string{"y": names}})
 		if err == nil {
 			err = errors.Join(w.Write(batch.Values("y", []int64{1})), w.Close())
 		}
@@ -183,7 +185,7 @@ func TestClassFile(t *testing.T) {
 		}
 	}
 	dir := t.TempDir() + "/joined"
-	if err := storage.Join(dir, tables...); err != nil {
+	if err := write.Join(dir, tables...); err != nil {
 		t.Fatal(err)
 	}
 	for _, path := range []string{dir, storagetest.WriteIndex(t, dir, t.TempDir()+"/a.index", storage.Options{})} {
@@ -191,7 +193,7 @@ func TestClassFile(t *testing.T) {
 			t.Errorf("%s has other class names", path)
 		}
 	}
-	if verified, err := storage.Verify(dir, storage.Options{}, nil, func(p storage.Problem) { t.Error(p.Err) }); err != nil {
+	if verified, err := verify.Dataset(dir, storage.Options{}, nil, func(p verify.Problem) { t.Error(p.Err) }); err != nil {
 		t.Errorf("Verify returned %+v and %v", verified, err)
 	}
 	if err := os.Remove(dir + "/.classes"); err != nil {

@@ -15,6 +15,7 @@ import (
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/storage"
+	"github.com/shardfeed/shardfeed/internal/storage/verify"
 	"github.com/shardfeed/shardfeed/internal/storagetest"
 )
 
@@ -54,7 +55,7 @@ func TestRowsMatchHuggingFaceDatasets(t *testing.T) {
 				t.Errorf("%s: %v: SHA-256 %s, want %s", name, c, got, want.Columns[c.Name])
 			}
 		}
-		if v, err := storage.Verify("../../storage/testdata/huggingface/"+name, storage.Options{}, nil, func(p storage.Problem) { t.Error(p) }); err != nil || v.Rows != want.Rows {
+		if v, err := verify.Dataset("../../storage/testdata/huggingface/"+name, storage.Options{}, nil, func(p verify.Problem) { t.Error(p) }); err != nil || v.Rows != want.Rows {
 			t.Errorf("Verify: %+v, %v", v, err)
 		}
 	}
@@ -203,8 +204,8 @@ func TestVerifyDetectsIrregularTensorShape(t *testing.T) {
 	if err := os.WriteFile(name, content, 0o666); err != nil {
 		t.Fatal(err)
 	}
-	var problems []storage.Problem
-	if v, err := storage.Verify(name, storage.Options{}, nil, func(p storage.Problem) { problems = append(problems, p) }); err != nil || v.Bad != 1 || !strings.Contains(problems[0].String(), `column "a2"`) {
+	var problems []verify.Problem
+	if v, err := verify.Dataset(name, storage.Options{}, nil, func(p verify.Problem) { problems = append(problems, p) }); err != nil || v.Bad != 1 || !strings.Contains(problems[0].String(), `column "a2"`) {
 		t.Errorf("Verify = %+v, %v with problems %v; want one problem in column a2", v, err, problems)
 	}
 }

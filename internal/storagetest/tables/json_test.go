@@ -10,6 +10,7 @@ import (
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/files/slashpath"
 	"github.com/shardfeed/shardfeed/internal/storage"
+	"github.com/shardfeed/shardfeed/internal/storage/verify"
 	"github.com/shardfeed/shardfeed/internal/storagetest"
 )
 
@@ -149,7 +150,7 @@ func TestJSONFilesInTarAreParsedIntoColumns(t *testing.T) {
 	}
 	w.Close()
 	dir := storagetest.WriteTextFiles(t, ".tar", file.String())
-	if v, err := storage.Verify(dir, storage.Options{}, nil, func(p storage.Problem) { t.Error(p) }); err != nil || v.Rows != 2 {
+	if v, err := verify.Dataset(dir, storage.Options{}, nil, func(p verify.Problem) { t.Error(p) }); err != nil || v.Rows != 2 {
 		t.Errorf("verified %+v, %v", v, err)
 	}
 	checkFirstRows(t, dir, storage.Options{}, `__key__=string|0|1 json.a=json|1|"x" json.b=[1 2]`, "")

@@ -8,6 +8,7 @@ import (
 
 	"github.com/shardfeed/shardfeed/internal/storage"
 	"github.com/shardfeed/shardfeed/internal/storage/index"
+	"github.com/shardfeed/shardfeed/internal/storage/verify"
 	"github.com/shardfeed/shardfeed/internal/storagetest"
 )
 
@@ -39,7 +40,7 @@ func checkEveryReaderWarns(t *testing.T, path string, opts storage.Options, want
 		err = stream.Close()
 	}
 	check("stream", takeWarnings(), err)
-	_, err = storage.Verify(path, opts, nil, func(p storage.Problem) { t.Errorf("Verify reports %v", p) })
+	_, err = verify.Dataset(path, opts, nil, func(p verify.Problem) { t.Errorf("Verify reports %v", p) })
 	check("Verify", takeWarnings(), err)
 }
 

@@ -23,6 +23,7 @@ import (
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/rows/fingerprint"
 	"github.com/shardfeed/shardfeed/internal/storage"
+	"github.com/shardfeed/shardfeed/internal/storage/write"
 )
 
 // loaderClient simulates the Python Loader, which talks to Serve over a socket.
@@ -40,7 +41,7 @@ type loaderClient struct {
 // tokens.
 func writeShards(t *testing.T, n int) string {
 	dir := filepath.Join(t.TempDir(), "data")
-	w, err := storage.Create(dir, storage.WriterConfig{RowsPerShard: n/3 + 1})
+	w, err := write.Create(dir, write.WriterConfig{RowsPerShard: n/3 + 1})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -266,7 +267,7 @@ func TestServeReplacesCorruptImages(t *testing.T) {
 	files := slices.Repeat([][]byte{file.Bytes()}, 12)
 	files[2], files[3], files[11] = file.Bytes()[:50], []byte("<svg>"), nil
 	data := filepath.Join(t.TempDir(), "data")
-	w, err := storage.Create(data, storage.WriterConfig{Kinds: map[string]string{"image": "image"}})
+	w, err := write.Create(data, write.WriterConfig{Kinds: map[string]string{"image": "image"}})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -10,6 +10,7 @@ import (
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/storage"
+	"github.com/shardfeed/shardfeed/internal/storage/write"
 	_ "github.com/shardfeed/shardfeed/internal/testsupport/testenv"
 )
 
@@ -39,7 +40,7 @@ func TestContactSheetDrawsEveryImageLayout(t *testing.T) {
 		if c.images.Ragged() {
 			kinds["x"] = "image"
 		}
-		w, err := storage.Create(dir, storage.WriterConfig{Kinds: kinds, Classes: map[string][]string{"y": {"cat", "dog"}}})
+		w, err := write.Create(dir, write.WriterConfig{Kinds: kinds, Classes: map[string][]string{"y": {"cat", "dog"}}})
 		if err != nil {
 			t.Fatal(err)
 		}

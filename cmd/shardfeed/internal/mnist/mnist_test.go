@@ -12,6 +12,7 @@ import (
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/storage"
+	"github.com/shardfeed/shardfeed/internal/storage/write"
 	"github.com/shardfeed/shardfeed/internal/testsupport/needs"
 )
 
@@ -111,7 +112,7 @@ func TestPrepareRebuildsDamagedCache(t *testing.T) {
 
 // writeOneRowShard writes a valid shard with a single row.
 func writeOneRowShard(dir string) error {
-	w, err := storage.Create(dir, storage.WriterConfig{})
+	w, err := write.Create(dir, write.WriterConfig{})
 	if err != nil {
 		return err
 	}

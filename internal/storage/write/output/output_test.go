@@ -11,6 +11,7 @@ import (
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/storage"
+	"github.com/shardfeed/shardfeed/internal/storage/write"
 	"github.com/shardfeed/shardfeed/internal/storage/write/upload"
 	_ "github.com/shardfeed/shardfeed/internal/testsupport/testenv"
 	"github.com/shardfeed/shardfeed/internal/testsupport/testserver"
@@ -40,7 +41,7 @@ func runPart(t *testing.T, j Job, seed, part, killedAt int) (written []int64, co
 			if segment == killedAt {
 				return errKilled
 			}
-			w, err := storage.Create(filepath.Join(a.Dir(segment), TableName), storage.WriterConfig{})
+			w, err := write.Create(filepath.Join(a.Dir(segment), TableName), write.WriterConfig{})
 			if err != nil {
 				return err
 			}

@@ -17,6 +17,7 @@ import (
 	"github.com/shardfeed/shardfeed/internal/files/job"
 	"github.com/shardfeed/shardfeed/internal/storage"
 	"github.com/shardfeed/shardfeed/internal/storage/index/manifest"
+	"github.com/shardfeed/shardfeed/internal/storage/write"
 	"github.com/shardfeed/shardfeed/internal/storage/write/upload"
 	"github.com/shardfeed/shardfeed/internal/testsupport/testserver"
 )
@@ -118,7 +119,7 @@ func newRaggedColumn(values ...int64) batch.Column {
 
 // writeTable writes a table to path, storing each value in a separate single-row shard.
 func writeTable(path string, values ...int64) error {
-	w, err := storage.Create(path, storage.WriterConfig{RowsPerShard: 1})
+	w, err := write.Create(path, write.WriterConfig{RowsPerShard: 1})
 	if err != nil {
 		return err
 	}

@@ -16,6 +16,8 @@ import (
 	"time"
 
 	"github.com/shardfeed/shardfeed/internal/storage"
+	"github.com/shardfeed/shardfeed/internal/storage/verify"
+	"github.com/shardfeed/shardfeed/internal/storage/write"
 	"github.com/shardfeed/shardfeed/internal/storage/write/upload"
 	_ "github.com/shardfeed/shardfeed/internal/testsupport/testenv"
 	"github.com/shardfeed/shardfeed/internal/testsupport/testserver"
@@ -77,7 +79,7 @@ func TestCreateValidatesDestination(t *testing.T) {
 			}
 		}
 		before := s.Keys()
-		w, err := storage.Create(c.url, storage.WriterConfig{})
+		w, err := write.Create(c.url, write.WriterConfig{})
 		if c.want == "" {
 			check(t, err)
 			check(t, errors.Join(w.Write(newRaggedColumn(7)), w.Close(), w.Close(), w.Abort()))
@@ -139,7 +141,7 @@ func TestObjectsAddedDuringUploadArePreserved(t *testing.T) {
 	} {
 		for _, abort := range []bool{false, true} {
 			s.deleteAllObjects()
-			w, err := storage.Create(s.url, storage.WriterConfig{RowsPerShard: 1})
+			w, err := write.Create(s.url, write.WriterConfig{RowsPerShard: 1})
 			check(t, err)
 			check(t, w.Write(newRaggedColumn(1, 2)))
 			s.Put("out/"+name, []byte("mine"))
@@ -332,7 +334,7 @@ func TestReadersRejectUnfinishedUpload(t *testing.T) {
 		wantError(t, err, "unfinished upload")
 		_, err = storage.OpenStream(path, storage.Options{})
 		wantError(t, err, "unfinished upload")
-		_, err = storage.Verify(path, storage.Options{}, nil, nil)
+		_, err = verify.Dataset(path, storage.Options{}, nil, nil)
 		wantError(t, err, "unfinished upload")
 		_, err = storage.WriteIndex(path, filepath.Join(t.TempDir(), "x.index"), storage.IndexOptions{})
 		wantError(t, err, "unfinished upload")
@@ -369,7 +371,7 @@ func TestReadersIgnoreOrphanedShards(t *testing.T) {
 	copied := s.download(t)
 	for _, path := range []string{s.url, s.url + "/*.arrow", s.url + "/*", s.url + "/index.json", copied, copied + "/*.arrow"} {
 		wantRows(t, path, 1, 2)
-		v, err := storage.Verify(path, storage.Options{Warn: func(string) {}}, nil, func(p storage.Problem) { t.Error(p) })
+		v, err := verify.Dataset(path, storage.Options{Warn: func(string) {}}, nil, func(p verify.Problem) { t.Error(p) })
 		if err != nil || v.Rows != 2 {
 			t.Errorf("%s: verified %+v, error %v", path, v, err)
 		}

@@ -1,4 +1,4 @@
-package storage_test
+package storagetest
 
 import (
 	"bytes"
@@ -14,12 +14,11 @@ import (
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/storage"
-	"github.com/shardfeed/shardfeed/internal/storagetest"
 )
 
-// checkSamples reads the given samples from s as one batch, and checks that they equal the corresponding rows in
+// CheckSamples reads the given samples from s as one batch, and checks that they equal the corresponding rows in
 // want.
-func checkSamples(tb testing.TB, s *storage.Table, want storagetest.Table, samples ...int) {
+func CheckSamples(tb testing.TB, s *storage.Table, want Table, samples ...int) {
 	tb.Helper()
 	step := batch.Step{Epoch: 3, Index: 4, Samples: samples}
 	b, err := s.Read(tb.Context(), step)
@@ -46,11 +45,11 @@ func checkSamples(tb testing.TB, s *storage.Table, want storagetest.Table, sampl
 	}
 }
 
-// readArrow reads the shards in dir with the Apache Arrow library. It returns their content and the row count of each
+// ReadArrow reads the shards in dir with the Apache Arrow library. It returns their content and the row count of each
 // record batch.
-func readArrow(tb testing.TB, dir string, fields []batch.Field) (t storagetest.Table, batches []int) {
+func ReadArrow(tb testing.TB, dir string, fields []batch.Field) (t Table, batches []int) {
 	tb.Helper()
-	t = storagetest.NewRandomTable(0, fields...)
+	t = NewRandomTable(0, fields...)
 	names, err := filepath.Glob(filepath.Join(dir, "*.arrow"))
 	if err != nil {
 		tb.Fatal(err)

@@ -1,4 +1,4 @@
-package storage_test
+package write_test
 
 import (
 	"os"
@@ -8,6 +8,7 @@ import (
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/storage"
+	"github.com/shardfeed/shardfeed/internal/storage/write"
 	"github.com/shardfeed/shardfeed/internal/storagetest"
 )
 
@@ -20,7 +21,7 @@ func TestCopyRefusesToFlattenObjects(t *testing.T) {
 			t.Fatal(err)
 		}
 		opts := storage.Options{Cache: t.TempDir(), SkipBad: 1, Types: map[string]string{"m.a": "int32"}, Warn: func(string) {}}
-		w, err := storage.Create(filepath.Join(t.TempDir(), "out"), storage.WriterConfig{RowsPerShard: 2})
+		w, err := write.Create(filepath.Join(t.TempDir(), "out"), write.WriterConfig{RowsPerShard: 2})
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -1,4 +1,4 @@
-package storage_test
+package write_test
 
 import (
 	"bytes"
@@ -16,6 +16,7 @@ import (
 	"github.com/shardfeed/shardfeed/internal/files/slashpath"
 	"github.com/shardfeed/shardfeed/internal/storage"
 	"github.com/shardfeed/shardfeed/internal/storage/index/manifest"
+	"github.com/shardfeed/shardfeed/internal/storage/write"
 	"github.com/shardfeed/shardfeed/internal/storagetest"
 	"github.com/shardfeed/shardfeed/internal/testsupport/long"
 	"github.com/shardfeed/shardfeed/internal/testsupport/needs"
@@ -33,7 +34,7 @@ func TestWriteReadRoundTrip(t *testing.T) {
 			t.Run(fmt.Sprint(typ, shape), func(t *testing.T) {
 				want := storagetest.NewRandomTable(23, batch.Field{Name: "x", Type: typ, Shape: shape}, batch.Field{Name: "y", Type: batch.Uint8})
 				dir := want.Write(t, 10, 4)
-				got, batches := readArrow(t, dir, want.Fields)
+				got, batches := storagetest.ReadArrow(t, dir, want.Fields)
 				if !bytes.Equal(got.Columns[0], want.Columns[0]) || !bytes.Equal(got.Columns[1], want.Columns[1]) || !slices.Equal(got.Ends[0], want.Ends[0]) {
 					t.Error("the Arrow library read values that differ from those written")
 				}
@@ -48,7 +49,7 @@ func TestWriteReadRoundTrip(t *testing.T) {
 				for k := range all {
 					all[k] = k
 				}
-				checkSamples(t, s, want, all...)
+				storagetest.CheckSamples(t, s, want, all...)
 			})
 		}
 	}
@@ -60,7 +61,7 @@ func TestOutputIsIndependentOfWriteSize(t *testing.T) {
 		whole := want.Write(t, 33, 7)
 		for _, piece := range []int{1, 2, 7, 8, 33, 50} {
 			dir := filepath.Join(t.TempDir(), "shards")
-			w, err := storage.Create(dir, storage.WriterConfig{RowsPerShard: 33, RowsPerBatch: 7})
+			w, err := write.Create(dir, write.WriterConfig{RowsPerShard: 33, RowsPerBatch: 7})
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -111,11 +112,11 @@ func TestWriterRecordsShardsInManifest(t *testing.T) {
 func TestWriterDefaultRecordBatchSize(t *testing.T) {
 	row := batch.Field{Name: "x", Type: batch.Uint8, Shape: []int{300_000}}
 	dir := storagetest.NewRandomTable(10, row).Write(t, 0, 0)
-	if _, batches := readArrow(t, dir, []batch.Field{row}); !slices.Equal(batches, []int{3, 3, 3, 1}) {
+	if _, batches := storagetest.ReadArrow(t, dir, []batch.Field{row}); !slices.Equal(batches, []int{3, 3, 3, 1}) {
 		t.Errorf("record batch sizes = %v, want [3 3 3 1]", batches)
 	}
 	// Huge limits must not cause huge allocations.
-	w, err := storage.Create(filepath.Join(t.TempDir(), "shards"), storage.WriterConfig{RowsPerShard: 1 << 50, RowsPerBatch: 1 << 50})
+	w, err := write.Create(filepath.Join(t.TempDir(), "shards"), write.WriterConfig{RowsPerShard: 1 << 50, RowsPerBatch: 1 << 50})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -133,16 +134,16 @@ func TestWriteAndReadEmptyTable(t *testing.T) {
 	if s.Len() != 0 || !slices.Equal(s.Rows(), []int{0}) || len(s.Fields()) != 2 {
 		t.Errorf("got %d rows in shards of %v with fields %v, want one empty shard with 2 fields", s.Len(), s.Rows(), s.Fields())
 	}
-	checkSamples(t, s, want)
+	storagetest.CheckSamples(t, s, want)
 	if _, err := s.Read(t.Context(), batch.Step{Samples: []int{0}}); err == nil || err.Error() != "sample 0: sample index is out of range: the dataset has 0 rows" {
 		t.Error(err)
 	}
 }
 
 func TestCreateRejectsNegativeRowLimits(t *testing.T) {
-	for _, cfg := range []storage.WriterConfig{{RowsPerShard: -1}, {RowsPerBatch: -1}} {
+	for _, cfg := range []write.WriterConfig{{RowsPerShard: -1}, {RowsPerBatch: -1}} {
 		parent := t.TempDir()
-		if _, err := storage.Create(filepath.Join(parent, "shards"), cfg); err == nil || !strings.Contains(err.Error(), "must not be negative") {
+		if _, err := write.Create(filepath.Join(parent, "shards"), cfg); err == nil || !strings.Contains(err.Error(), "must not be negative") {
 			t.Errorf("Create(%+v) = %v, want an error about the negative limit", cfg, err)
 		}
 		if left := storagetest.ListDir(t, parent); len(left) > 0 {
@@ -154,7 +155,7 @@ func TestCreateRejectsNegativeRowLimits(t *testing.T) {
 // Write rejects invalid columns with a descriptive error, and the Writer remains usable afterwards.
 func TestWriteRejectsInvalidColumns(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "shards")
-	w, err := storage.Create(dir, storage.WriterConfig{})
+	w, err := write.Create(dir, write.WriterConfig{})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -214,13 +215,13 @@ func TestWriteRejectsInvalidColumns(t *testing.T) {
 	if s.Len() != 4 {
 		t.Errorf("%d rows, want 4", s.Len())
 	}
-	checkSamples(t, s, want, 0, 1)
+	storagetest.CheckSamples(t, s, want, 0, 1)
 }
 
 // Close fails and leaves no files if Write was never called, because the first Write defines the schema.
 func TestCloseWithoutWriteFails(t *testing.T) {
 	parent := t.TempDir()
-	w, err := storage.Create(filepath.Join(parent, "shards"), storage.WriterConfig{})
+	w, err := write.Create(filepath.Join(parent, "shards"), write.WriterConfig{})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -238,7 +239,7 @@ func TestWriterAbortRemovesPartialOutput(t *testing.T) {
 	for _, rows := range []int{0, 1, 5, 25} {
 		parent := t.TempDir()
 		want := storagetest.NewImageTable(rows)
-		w, err := storage.Create(filepath.Join(parent, "shards"), storage.WriterConfig{RowsPerShard: 10, RowsPerBatch: 3})
+		w, err := write.Create(filepath.Join(parent, "shards"), write.WriterConfig{RowsPerShard: 10, RowsPerBatch: 3})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -274,12 +275,12 @@ func TestCreateRejectsOccupiedOutputPath(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, name := range occupied {
-		if _, err := storage.Create(name, storage.WriterConfig{}); !errors.Is(err, fs.ErrExist) || !strings.Contains(err.Error(), name) {
+		if _, err := write.Create(name, write.WriterConfig{}); !errors.Is(err, fs.ErrExist) || !strings.Contains(err.Error(), name) {
 			t.Errorf("Create(%s) = %v, want fs.ErrExist with the path", name, err)
 		}
 	}
 	for _, below := range []string{filepath.Join(file, "shards"), filepath.Join(file, "deep", "shards")} {
-		if _, err := storage.Create(below, storage.WriterConfig{}); err == nil || !strings.Contains(err.Error(), file) {
+		if _, err := write.Create(below, write.WriterConfig{}); err == nil || !strings.Contains(err.Error(), file) {
 			t.Errorf("Create(%s) = %v, want an error that mentions %s", below, err, file)
 		}
 	}
@@ -294,7 +295,7 @@ func TestCloseDoesNotReplaceNonEmptyDirectory(t *testing.T) {
 		parent := t.TempDir()
 		dir := filepath.Join(parent, "shards")
 		want := storagetest.NewImageTable(5)
-		w, err := storage.Create(dir, storage.WriterConfig{})
+		w, err := write.Create(dir, write.WriterConfig{})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -323,7 +324,7 @@ func TestCloseDoesNotReplaceNonEmptyDirectory(t *testing.T) {
 			t.Errorf("parent directory contains %q, want only shards", got)
 		}
 		if !files {
-			checkSamples(t, storagetest.MustOpen(t, dir, storage.Options{}), want, 4, 0)
+			storagetest.CheckSamples(t, storagetest.MustOpen(t, dir, storage.Options{}), want, 4, 0)
 		} else if got := storagetest.ListDir(t, dir); len(got) != 1 {
 			t.Errorf("output directory contains %q, want only the user's file", got)
 		}
@@ -335,7 +336,7 @@ func TestWriterIsUnaffectedByChdir(t *testing.T) {
 	start := t.TempDir()
 	t.Chdir(start)
 	want := storagetest.NewImageTable(3)
-	w, err := storage.Create("shards/", storage.WriterConfig{})
+	w, err := write.Create("shards/", write.WriterConfig{})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -346,7 +347,7 @@ func TestWriterIsUnaffectedByChdir(t *testing.T) {
 	if err := w.Close(); err != nil {
 		t.Error(err)
 	}
-	checkSamples(t, storagetest.MustOpen(t, filepath.Join(start, "shards"), storage.Options{}), want, 2, 1)
+	storagetest.CheckSamples(t, storagetest.MustOpen(t, filepath.Join(start, "shards"), storage.Options{}), want, 2, 1)
 }
 
 // After an I/O error, Write and Close keep returning that error, and no files are left behind.
@@ -354,7 +355,7 @@ func TestWriteErrorIsSticky(t *testing.T) {
 	needs.ChangingOpenFiles(t)
 	parent := t.TempDir()
 	want := storagetest.NewImageTable(25)
-	w, err := storage.Create(filepath.Join(parent, "shards"), storage.WriterConfig{RowsPerShard: 10})
+	w, err := write.Create(filepath.Join(parent, "shards"), write.WriterConfig{RowsPerShard: 10})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -1,4 +1,4 @@
-package storage_test
+package write_test
 
 import (
 	"errors"
@@ -14,6 +14,7 @@ import (
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/storage"
+	"github.com/shardfeed/shardfeed/internal/storage/write"
 	"github.com/shardfeed/shardfeed/internal/storagetest"
 )
 
@@ -115,11 +116,11 @@ func TestJoin(t *testing.T) {
 	}
 	a, b := storagetest.CopyRowsToShards(t, from, rows[:10], 4), storagetest.CopyRowsToShards(t, from, rows[10:], 5)
 	dir := filepath.Join(t.TempDir(), "joined")
-	if err := storage.Join(dir, a, filepath.Join(b, "missing")); !errors.Is(err, fs.ErrNotExist) {
+	if err := write.Join(dir, a, filepath.Join(b, "missing")); !errors.Is(err, fs.ErrNotExist) {
 		t.Fatalf("a table is missing: %v", err)
 	}
 	for range 2 {
-		if err := storage.Join(dir, a, b); err != nil {
+		if err := write.Join(dir, a, b); err != nil {
 			t.Fatal(err)
 		}
 		table := storagetest.MustOpen(t, dir, storage.Options{Checksums: true})
@@ -136,7 +137,7 @@ func TestJoin(t *testing.T) {
 		t.Errorf("leftover temporary files: %v", names)
 	}
 	other := storagetest.CopyRowsToShards(t, storagetest.MustOpen(t, "testdata/huggingface/tensors", storage.Options{}), rows[:3], 4)
-	if err := storage.Join(filepath.Join(t.TempDir(), "joined"), other, a); err == nil || !strings.Contains(err.Error(), "schema mismatch") {
+	if err := write.Join(filepath.Join(t.TempDir(), "joined"), other, a); err == nil || !strings.Contains(err.Error(), "schema mismatch") {
 		t.Errorf("tables with different columns: %v", err)
 	}
 }

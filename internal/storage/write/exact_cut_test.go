@@ -1,4 +1,4 @@
-package storage_test
+package write_test
 
 import (
 	"bytes"
@@ -9,6 +9,7 @@ import (
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/storage"
+	"github.com/shardfeed/shardfeed/internal/storage/write"
 )
 
 // Writer.Copy preserves each original JSON object in an extra __exact__ column. It omits that column only for
@@ -25,7 +26,7 @@ func TestCopyOmitsOriginalValuesOfTruncatedLists(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer table.Close()
-	w, err := storage.Create(out, storage.WriterConfig{RowsPerShard: 2})
+	w, err := write.Create(out, write.WriterConfig{RowsPerShard: 2})
 	if err != nil {
 		t.Fatal(err)
 	}

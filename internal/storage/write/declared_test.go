@@ -1,4 +1,4 @@
-package storage
+package write
 
 import (
 	"os"
@@ -7,6 +7,8 @@ import (
 	"testing"
 
 	"github.com/parquet-go/parquet-go"
+
+	"github.com/shardfeed/shardfeed/internal/storage"
 )
 
 // The types that are read from the schema alone are those that DeclaredInFiles finds, also if a directory's name adds
@@ -25,12 +27,12 @@ func TestDeclaredForColumnsMatchesDeclaredInFiles(t *testing.T) {
 		if err := parquet.WriteFile(filepath.Join(dir, subdir, "rows.parquet"), make([]row, 3)); err != nil {
 			t.Fatal(err)
 		}
-		opts := Options{Whole: true, Nulls: true, Cache: t.TempDir()}
-		table, err := Open(dir, opts)
+		opts := storage.Options{Whole: true, Nulls: true, Cache: t.TempDir()}
+		table, err := storage.Open(dir, opts)
 		if err != nil {
 			t.Fatal(err)
 		}
-		got, want := declaredForColumns(dir, opts, table.columns), DeclaredInFiles(dir, opts)
+		got, want := declaredForColumns(dir, opts, table.Columns()), DeclaredInFiles(dir, opts)
 		if len(want) < 3 || !reflect.DeepEqual(got, want) {
 			t.Errorf("in directory %q: got types %+v, want %+v", subdir, got, want)
 		}
