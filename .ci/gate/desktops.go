@@ -2,20 +2,17 @@ package main
 
 // The steps in this file cover Windows, under Wine, and the Go code that macOS runs, in portable mode.
 
-// testWindows queues a step that compares rows and a few training steps under Wine with those on Linux. With --nightly,
-// it also runs the other comparisons, the README's commands and the Python package.
+// testWindows queues nightly steps that compare rows and a few training steps under Wine with those on Linux, and run
+// the README's commands and the Python package there.
 func (p *plan) testWindows() {
-	if !p.hasTool("command -v wine && command -v x86_64-w64-mingw32-gcc") {
+	if p.nightlySteps && !p.hasTool("command -v wine && command -v x86_64-w64-mingw32-gcc") {
 		p.skipOrFail("the tests for Windows", "they need wine, wine64 and gcc-mingw-w64-x86-64-win32")
 		return
 	}
 	const wine, compare = ".ci/wine/isolated ", "./.ci/wine/compare"
 	prefix := p.isolationPrefix() + wine
-	flags := "-timeout 1h " // the test compiles the command for Windows
-	if !p.nightlySteps {
-		flags = "-short " + flags
-	}
-	p.addAfterBuild(uncachedGoTest("wine", prefix+"go test "+flags+compare, goInputs(compare)))
+	// The timeout is long because the test compiles the command for Windows.
+	p.addAfterBuild(uncachedGoTest("wine", prefix+"go test -timeout 1h "+compare, goInputs(compare)).nightlyOnly())
 
 	const forWindows, underWine = "env GOOS=windows CGO_ENABLED=0 ", ` -exec "$PWD/.ci/wine/run" `
 	test := prefix + forWindows + "go test -short -timeout 40m" + underWine

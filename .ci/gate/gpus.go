@@ -6,7 +6,7 @@ const (
 	gpuPackages = "./pinned/cuda/... ./internal/platform/inventory ./trainer/cuda/... ./trainer/backend ./internal/cudasim"
 	// taggedPackages lists the packages with files that require the cuda build tag. The regular lint steps cover all
 	// other GPU code.
-	taggedPackages = "./pinned/cuda/... ./internal/platform/inventory ./trainer/backend"
+	taggedPackages = "./pinned/cuda/... ./internal/platform/inventory ./trainer/backend ./cmd/shardfeed"
 )
 
 // testGPUs queues the steps that test and lint the GPU code. The tests run on a simulated CUDA driver, once with the
@@ -43,13 +43,10 @@ func (p *plan) testGPUs() {
 		p.addAfterBuild(uncachedGoTest("gpu-guide-"+policy, command, goInputs(example)))
 	}
 
-	tagged := " -tags cuda " + taggedPackages
-	if p.nightlySteps {
-		tagged += " ./cmd/shardfeed" // only one of its tests uses the tag, and its imports take minutes to analyze
-	}
+	const tagged = " -tags cuda " + taggedPackages
 	prefix := p.inMemory + "nice -n 5 " + withCgo
-	p.addAfterBuild(step{name: "gpu-vet", command: prefix + "go vet" + tagged, inputs: isBuildInput})
-	p.addAfterBuild(step{name: "gpu-staticcheck", command: prefix + ".ci/staticcheck" + tagged, inputs: isBuildInput})
+	p.addAfterBuild(step{name: "gpu-vet", command: prefix + "go vet" + tagged, inputs: isBuildInput}.nightlyOnly())
+	p.addAfterBuild(step{name: "gpu-staticcheck", command: prefix + ".ci/staticcheck" + tagged, inputs: isBuildInput}.nightlyOnly())
 	p.compareWithNVIDIA()
 	p.testRealCuDNN()
 }

@@ -32,10 +32,10 @@ const (
 	arm64NightlyPackages = "./internal/images ./shards/images ./shards/images/augment ./sampler ./batch ./internal/torchrand/..."
 )
 
-// testArm64 queues steps that check for fused floating-point operations in arm64 builds, and run the short tests
-// under QEMU.
+// testArm64 queues steps that run the short tests of the arm64 kernels under QEMU. The steps that compile storage's
+// dependencies for arm64 are nightly, including the check for fused floating-point operations.
 func (p *plan) testArm64() {
-	p.addAfterBuild(uncachedGoTest("arm64-fused", p.onLoopback+"go test -timeout 1h ./internal/lint -run Fused -fused", isBuildInput))
+	p.addAfterBuild(uncachedGoTest("arm64-fused", p.onLoopback+"go test -timeout 1h ./internal/lint -run Fused -fused", isBuildInput).nightlyOnly())
 	const libraries = "/usr/aarch64-linux-gnu"
 	if !p.hasTool("command -v qemu-aarch64 && test -e " + libraries + "/lib/libc.so.6") {
 		p.skipOrFail("the tests for arm64", "they need qemu-user and libc6-arm64-cross")

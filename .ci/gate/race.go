@@ -7,17 +7,13 @@ import (
 )
 
 var (
-	// coreRacePackages matches the packages that are tested with the race detector on every change. Package engine
-	// is handled separately: see engineRaceTests.
-	coreRacePackages = regexp.MustCompile(`^\./(batch|loader|pinned|pipeline/internal|internal/engine/\w+|internal/(base|waiting)|cmd/shardfeed/internal/feed)(/|$)`)
+	// coreRacePackages matches the packages that are tested with the race detector on every change. They don't import
+	// storage, whose dependencies take several minutes to compile with it.
+	coreRacePackages = regexp.MustCompile(`^\./(batch|loader|pinned|internal/(base|waiting)/.*)$`)
 	// timingSensitivePackages matches the packages whose tests have wall-clock deadlines, which are hard to meet
 	// under the race detector.
 	timingSensitivePackages = regexp.MustCompile(`/(bench|bench/suite|cmd/shardfeed|internal/storage/source(/.*)?|trainer/ranks/.*)$`)
 )
-
-// engineRaceTests matches the concurrency tests of package engine. Its remaining tests check sampling orders,
-// counts and advice messages, and take four times as long under the race detector.
-const engineRaceTests = `Parallel|Cancel|Contract|Workers|Stages|Close|Break|StreamResumesWithAnyBatchSize|LostShardIsReplaced`
 
 // withCgo is a prefix for a command that needs cgo.
 const withCgo = ".ci/with-cgo "
@@ -39,7 +35,6 @@ func (p *plan) testConcurrentPackages() {
 	}
 	if p.canDetectRaces() {
 		p.addAfterBuild(p.raceStep("race", phaseParallel, "", core))
-		p.addAfterBuild(p.raceStep("race-engine", phaseParallel, " -run "+shellQuote(engineRaceTests), []string{"./internal/engine"}))
 		// When they share a slow machine with other steps, the engine and storage tests exceed the default timeout
 		// of 10 minutes.
 		p.addAfterBuild(p.raceStep("race-others", phaseParallel, " -timeout 30m", relaxed).nightlyOnly())

@@ -175,7 +175,7 @@ func (p *plan) lintGo() {
 	p.addAfterBuild(uncachedGoTest("other-systems", p.onLoopback+"go test ./internal/lint -run OtherSystems -systems darwin,windows", isBuildInput))
 	p.addAfterBuild(step{name: "core-32-bit", command: "GOARCH=386 CGO_ENABLED=0 go build ./sampler ./batch ./loader ./pinned", inputs: isBuildInput})
 	// This result is never cached, because the vulnerability database changes.
-	p.addAfterBuild(step{name: "vulnerabilities", command: ".ci/vulnerabilities"})
+	p.addAfterBuild(step{name: "vulnerabilities", command: ".ci/vulnerabilities"}.nightlyOnly())
 }
 
 // testGo queues the Go tests that a plain "go test ./..." misses: skipped tests, tests in other modules, and the
@@ -184,25 +184,25 @@ func (p *plan) testGo() {
 	p.rerunSkippedTests()
 	p.addAfterBuild(uncachedGoTest("gomlx", p.isolationPrefix()+p.checkCache+"go -C adapters/gomlx test ./...", goInputs("./adapters/gomlx/...")))
 	p.addAfterBuild(uncachedGoTest("stream-example", p.isolationPrefix()+p.checkCache+"go -C examples/stream test ./...", goInputs("./examples/stream/...")))
-	p.addAfterBuild(uncachedGoTest("sqlite-example", p.isolationPrefix()+p.checkCache+"go -C examples/sqlite test ./...", goInputs("./examples/sqlite/...")))
+	p.addAfterBuild(uncachedGoTest("sqlite-example", p.isolationPrefix()+p.checkCache+"go -C examples/sqlite test ./...", goInputs("./examples/sqlite/...")).nightlyOnly())
 	p.testEmbeddings()
 	p.testMount()
 	p.testTrainedResNet()
 	p.testGate()
 }
 
-// testEmbeddings queues the tests of examples/embeddings, which needs cgo. With --nightly, they also run the real model,
-// which the "install-embeddings" step fetches.
+// testEmbeddings queues a nightly step that tests examples/embeddings, which needs cgo. It runs the real model, which
+// the "install-embeddings" step fetches.
 func (p *plan) testEmbeddings() {
-	if !p.hasTool(`command -v "${CC:-gcc}"`) {
+	if p.nightlySteps && !p.hasTool(`command -v "${CC:-gcc}"`) {
 		p.skipOrFail("the tests of examples/embeddings", "they need a C compiler")
 		return
 	}
 	command := p.isolationPrefix() + p.checkCache + withCgo + "go -C examples/embeddings test ./..."
-	if p.hasPython && p.nightlySteps {
+	if p.hasPython {
 		command += " -downloads " + shellQuote(filepath.Join(p.cacheDir, "embeddings"))
 	}
-	p.addAfterBuild(uncachedGoTest("embeddings-example", command, goInputs("./examples/embeddings/...")))
+	p.addAfterBuild(uncachedGoTest("embeddings-example", command, goInputs("./examples/embeddings/...")).nightlyOnly())
 }
 
 // testTrainedResNet queues a nightly step that compares the trainer's layers and the train command with PyTorch, using
@@ -242,8 +242,10 @@ func (p *plan) testMPI() {
 		return
 	}
 	mpicc := withCgo + "env CC=mpicc "
-	p.addAfterBuild(step{name: "mpi-staticcheck", command: mpicc + ".ci/staticcheck -tags mpi ./trainer/ranks/mpi/... ./trainer/backend", inputs: isBuildInput})
+	p.addAfterBuild(step{name: "mpi-staticcheck", command: mpicc + ".ci/staticcheck -tags mpi ./trainer/ranks/mpi/... ./trainer/backend", inputs: isBuildInput}.nightlyOnly())
 	test := p.onLoopback + mpicc + "go test -tags mpi "
 	p.addAfterBuild(uncachedGoTest("mpi", test+"./trainer/ranks/mpi", goInputs("./trainer/ranks/mpi")).withPhase(phaseSerialLast))
-	p.addAfterBuild(uncachedGoTest("mpi-command", test+"-run 'MPI|Launchers/machines' ./cmd/shardfeed", goInputs("./cmd/shardfeed")).withPhase(phaseSerialLast))
+	// With another C compiler, Go compiles most of the command again.
+	command := uncachedGoTest("mpi-command", test+"-run 'MPI|Launchers/machines' ./cmd/shardfeed", goInputs("./cmd/shardfeed"))
+	p.addAfterBuild(command.nightlyOnly().withPhase(phaseSerialLast))
 }
