@@ -63,7 +63,7 @@ func TestShuffledIsBijective(t *testing.T) {
 	if testing.Short() {
 		t.Skip("slow")
 	}
-	for n := range long.Pick(t, 5001, 1001) {
+	for n := range long.PickNightly(t, 5001, 1001) {
 		checkBijection(t, n, uint64(n), n)
 	}
 	for _, n := range []int{65_535, 65_536, 65_537, 262_145, 1_048_577} { // the radices change at powers of two

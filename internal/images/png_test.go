@@ -91,7 +91,7 @@ func checkMatchesStdlibPNG(t *testing.T, m image.Image, file []byte, region imag
 func TestFastPNGMatchesStdlib(t *testing.T) {
 	runWithAndWithoutLibraries(t, func(t *testing.T) {
 		r, c := rand.New(rand.NewPCG(1, 2)), new(codec)
-		for i := range long.Pick(t, 500, 100) {
+		for i := range long.PickNightly(t, 500, 100) {
 			file, size := randomPNG(r)
 			part := randomRegion(r, size)
 			m := c.decodeFastPNG(file, part)

@@ -195,7 +195,7 @@ func (m *machine) chooseOps(t *testing.T, match func(faildisk.Op) bool) (ops []f
 		if !match(op) || strings.HasPrefix(op.Path, "cache") && !m.testsCache {
 			continue
 		}
-		if matches%stride == 0 || op.Name == "fsync" && !m.isSlow {
+		if matches%stride == 0 || op.Name == "fsync" && !m.skipsSyncs {
 			ops = append(ops, op)
 		}
 		matches++

@@ -1,8 +1,8 @@
 // Package disksweep tests that failing disks and power cuts cause no silent fault. It runs tiny workloads under
 // package faildisk, once for each of their file operations.
 //
-// The long tests try every sync and a sample of the other operations, with EIO and with one model of a power cut each.
-// The nightly tests try all operations, errors and models. To repeat one workload, select its subtest:
+// The long tests try a sample of the operations, and in most workloads every sync, with EIO and with one model of a power
+// cut each. The nightly tests try all operations, errors and models. To repeat one workload, select its subtest:
 //
 //	SHARDFEED_TEST_LONG=1 SHARDFEED_TEST_NIGHTLY=1 go test ./internal/storagetest/disksweep -run 'TestFileErrors/^convert$'
 package disksweep

@@ -26,6 +26,7 @@ type workload struct {
 	datasetDir string // set if the command also looks at files outside the dataset's directory
 	stride     int    // the long tests try one operation in so many; at least 7
 	isSlow     bool   // whether even the nightly tests try only a sample
+	skipsSyncs bool   // whether the long tests treat syncs like other operations, instead of trying each
 }
 
 // step is a command that prepares a workload. It is killed before killedAt, unless that is the zero Op.
@@ -192,8 +193,9 @@ func outputWorkloads() []workload {
 			outputFiles: "out/results/rank-* out/results/.unfinished", expect: "rank-0.jsonl", stride: 23},
 		{name: "checkpoints", command: "job save", after: []string{"job load"}, expect: `best is "step-2`},
 		{name: "train", files: images, command: train, outputFiles: "out/run/latest out/run/step-4/model.safetensors out/log/rank-0.txt",
-			expect: "step-4", stride: 41},
-		{name: "python_write", files: twoCSVs, command: write, outputFiles: table, expect: "part-00002.arrow", stride: 41, isSlow: true},
+			expect: "step-4", stride: 41, skipsSyncs: true},
+		{name: "python_write", files: twoCSVs, command: write, outputFiles: table, expect: "part-00002.arrow", stride: 164,
+			isSlow: true, skipsSyncs: true},
 	}
 	for i := range outputs {
 		outputs[i].writes, outputs[i].stride = true, max(11, outputs[i].stride)

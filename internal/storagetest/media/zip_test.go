@@ -241,7 +241,7 @@ func randomPhotoTree(r *rand.Rand) (files storagetest.Tree, want map[string]stri
 
 func TestRandomTreeHasSameRowsAsDirectoryAndZip(t *testing.T) {
 	cache := t.TempDir()
-	for seed := range uint64(long.Pick(t, 200, 20)) {
+	for seed := range uint64(long.PickNightly(t, 200, 20)) {
 		files, want := randomPhotoTree(rand.New(rand.NewPCG(seed, 0)))
 		dir, archive := storagetest.InDirectory(t, files), inZip(t, files)
 		for split, wantRows := range want {

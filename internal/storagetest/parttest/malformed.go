@@ -38,7 +38,7 @@ func numCopies(t *testing.T) int {
 	if long.ShortOnWindows() {
 		return 30
 	}
-	return long.Pick(t, 150, 30)
+	return long.PickNightly(t, 150, 30)
 }
 
 // CheckMalformed calls ReadMalformed on corrupted copies of each original file, and checks that at least a fifth are

@@ -93,10 +93,7 @@ func seeds(t *testing.T) (first, end int) {
 	if testing.Short() {
 		return 0, 30
 	}
-	if end = long.Pick(t, 600, 120); end > 120 {
-		end = long.PickNightly(t, 20_000, end)
-	}
-	return 0, end
+	return 0, long.PickNightly(t, 20_000, 120)
 }
 
 // check runs a case, and returns nil, a failure or a refusal.

@@ -234,7 +234,7 @@ func TestRandomStructTypesWithMarshalersRoundTrip(t *testing.T) {
 func testRandomTypes(t *testing.T, leaves []any) {
 	for ending, write := range writers {
 		t.Run(ending, func(t *testing.T) {
-			types, equal, all := 0, 0, long.PickNightly(t, 300, long.Pick(t, 60, 15))
+			types, equal, all := 0, 0, long.PickNightly(t, 300, 15)
 			if long.ShortOnWindows() {
 				all = 20
 			}

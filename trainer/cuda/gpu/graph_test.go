@@ -13,6 +13,7 @@ import (
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/cudasim"
+	"github.com/shardfeed/shardfeed/internal/testsupport/long"
 	"github.com/shardfeed/shardfeed/pinned/cuda"
 	"github.com/shardfeed/shardfeed/trainer"
 	"github.com/shardfeed/shardfeed/trainer/cuda/gpu"
@@ -48,8 +49,9 @@ func (m neverReplays) Step(ctx context.Context, b *batch.Batch, scale float64, r
 // Replaying gives the same bits as launching, and as a run that resumes, while the batches, their addresses, their
 // sizes and the learning rate change. The larger batch moves the arena under the existing graphs.
 func TestReplayingMatchesLaunching(t *testing.T) {
+	onePrecision := map[string][]string{"cnn": {"tf32"}, "nested": {"float32"}, "resnet": {"bfloat16"}}
 	for name, net := range map[string]func() []nn.Layer{"cnn": smallCNN, "nested": nestedNet, "resnet": smallResNet} {
-		for _, precision := range []string{"tf32", "float32", "bfloat16"} {
+		for _, precision := range long.PickNightly(t, []string{"tf32", "float32", "bfloat16"}, onePrecision[name]) {
 			e := openGPU(t)
 			start := func(wrap func(*gpu.Classifier) trainer.Model[*batch.Batch]) *trainer.DDP[*batch.Batch] {
 				o := &optim.AdamW{LR: optim.Cosine(0.01, 12, 0)}
