@@ -135,7 +135,7 @@ func (p *Pipeline) initImageDecoding(ctx context.Context) error {
 // imagingConfig returns the options that affect the decoding of images.
 func (c *Config) imagingConfig() imaging.Config {
 	return imaging.Config{
-		Images:  c.Images.options(),
+		Images:  c.Images,
 		Seed:    c.Seed,
 		Whole:   c.Whole,
 		Pad:     c.Pad,

@@ -118,7 +118,7 @@ func (c Config) optionsUnsupportedByNew() (names []string) {
 			names = append(names, "Options."+field.Name)
 		}
 	}
-	if c.Images.options().ChangesPixels() {
+	if c.Images.ChangesPixels() {
 		names = append(names, "Config.Images")
 	}
 	return names

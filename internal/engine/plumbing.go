@@ -107,7 +107,7 @@ func (p *Pipeline) Frames(files *batch.Batch, row int) Frames {
 	if p.images == nil {
 		return Frames{}
 	}
-	return Frames{p.images.Frames(files, row)}
+	return p.images.Frames(files, row)
 }
 
 // ImageAdvice returns advice on decoding images faster. It returns "" if images take at most half of the

@@ -20,7 +20,7 @@ type Frames struct {
 
 // Of returns the reference size for choosing an image's random crop: the size of the largest image in the row with
 // the same crop settings and aspect ratio. It returns zero if the column does not share a crop. A nil file selects
-// the column's first image. See engine.Frames.Of.
+// the column's first image.
 func (f Frames) Of(column string, file []byte) image.Point {
 	if f.aligner == nil {
 		return image.Point{}

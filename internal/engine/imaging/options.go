@@ -24,7 +24,7 @@ type Options struct {
 	Mode          images.Mode
 	Type          batch.Type
 	Mean, Std     []float64
-	Augment       augment.List
+	Augment       augment.List `json:",omitempty"`
 	Encoded       bool
 	Columns       map[string]Options
 

@@ -304,7 +304,7 @@ func (e *encoder) writeRow() error {
 	if err := cmp.Or(e.memoryErr, err); errors.Is(err, memory.ErrInsufficient) { // the row is not bad, so it must not be skipped
 		return fmt.Errorf("cannot read dataset row %d: %w", e.sample(), err)
 	}
-	if e.frames.Err() != nil || errors.Is(err, imagekind.ErrWouldClip) {
+	if e.frames.Err != nil || errors.Is(err, imagekind.ErrWouldClip) {
 		return err
 	} else if err != nil {
 		e.pickle, e.attachments = e.pickle[:begin], e.attachments[:attached]
@@ -322,8 +322,8 @@ func (e *encoder) writeRowDict() error {
 	if e.batch.Samples[e.rowIndex] != e.sample() { // the sample was bad and has been replaced; Options.Skipped reports why
 		return fmt.Errorf("dataset row %d cannot be read and was skipped", e.sample())
 	}
-	if e.frames = e.Frames(e.batch, e.rowIndex); e.frames.Err() != nil {
-		return e.frames.Err()
+	if e.frames = e.Frames(e.batch, e.rowIndex); e.frames.Err != nil {
+		return e.frames.Err
 	}
 	e.writeOp(opMark)
 	for _, k := range e.keys {
