@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"hash/maphash"
 	"image"
-	"runtime"
 	"runtime/debug"
 	"sync"
 	"sync/atomic"
@@ -15,19 +14,6 @@ import (
 	"github.com/shardfeed/shardfeed/internal/images/imagekind"
 	"github.com/shardfeed/shardfeed/internal/rows/partial"
 )
-
-// Fetch returns a function that reads a batch with files, and decodes it as [Decoder.Batches] does.
-func (d Decoder) Fetch(files func(context.Context, batch.Step) (*batch.Batch, error)) func(context.Context, batch.Step) (*batch.Batch, error) {
-	decode := d.Batches(runtime.GOMAXPROCS(0))
-	return func(ctx context.Context, step batch.Step) (*batch.Batch, error) {
-		in, err := files(ctx, step)
-		if err != nil {
-			return nil, err
-		}
-		defer in.Release()
-		return decode(ctx, in)
-	}
-}
 
 // Batches returns a function that decodes a batch into a new one, with at most limit images at a time across all calls.
 func (d Decoder) Batches(limit int) func(context.Context, *batch.Batch) (*batch.Batch, error) {

@@ -16,8 +16,8 @@ import (
 	"testing"
 
 	"github.com/shardfeed/shardfeed/batch"
-	"github.com/shardfeed/shardfeed/internal/images"
 	"github.com/shardfeed/shardfeed/loader"
+	"github.com/shardfeed/shardfeed/shards/images"
 )
 
 // countingAllocator is a batch.Allocator that counts the buffers that have not been released.

@@ -7,13 +7,43 @@ import (
 	"image"
 
 	"github.com/shardfeed/shardfeed/internal/images/pixels"
-	"github.com/shardfeed/shardfeed/internal/images/rawimage"
 	"github.com/shardfeed/shardfeed/internal/torchrand"
 	"github.com/shardfeed/shardfeed/shards/images/augment"
 )
 
-// ParseRawRecipe builds a recipe for raw pixels from the JSON form of an augment.List with a fixed output shape.
-func ParseRawRecipe(text []byte) (rawimage.Recipe, error) {
+// RawLayout describes the shape and strides of an image in memory. The image is contiguous, but its axes may be in any
+// order.
+type RawLayout struct {
+	Height, Width, Channels int // Channels is 1 or 3
+	// The distances in bytes to the next line, pixel and channel.
+	LineStride, PixelStride, ChannelStride int
+}
+
+// Len returns the number of bytes in an image.
+func (l RawLayout) Len() int { return l.Height * l.Width * l.Channels }
+
+// IsValid reports whether the dimensions are supported, and the strides keep every element within l.Len() bytes.
+func (l RawLayout) IsValid() bool {
+	const maxSide = 1 << 14
+	if min(l.Height, l.Width) < 1 || max(l.Height, l.Width) > maxSide {
+		return false
+	}
+	if l.Channels != 1 && l.Channels != 3 {
+		return false
+	}
+	if min(l.LineStride, l.PixelStride, l.ChannelStride) < 0 || max(l.LineStride, l.PixelStride, l.ChannelStride) > l.Len() {
+		return false
+	}
+	return (l.Height-1)*l.LineStride+(l.Width-1)*l.PixelStride+(l.Channels-1)*l.ChannelStride < l.Len()
+}
+
+// RawRecipe applies a list of operations to the image in src, and writes the result to dst. l must be valid, and rand
+// supplies the random numbers. It returns an error if the result might differ from Python's. It is safe for
+// concurrent use.
+type RawRecipe func(dst, src []byte, l RawLayout, rand *torchrand.MT19937) error
+
+// ParseRawRecipe builds a RawRecipe from the JSON form of an augment.List with a fixed output shape.
+func ParseRawRecipe(text []byte) (RawRecipe, error) {
 	var ops augment.List
 	if err := json.Unmarshal(text, &ops); err != nil {
 		return nil, err
@@ -22,7 +52,7 @@ func ParseRawRecipe(text []byte) (rawimage.Recipe, error) {
 		return nil, fmt.Errorf("images: cannot apply image operation %d in the recipe: %w", n, err)
 	}
 	expected := ops.Shape()
-	return func(dst, src []byte, l rawimage.Layout, rand *torchrand.MT19937) error {
+	return func(dst, src []byte, l RawLayout, rand *torchrand.MT19937) error {
 		w := recipeWorkerPool.Get().(*recipeWorker)
 		defer w.release()
 		c := &w.canvas
@@ -42,7 +72,7 @@ func ParseRawRecipe(text []byte) (rawimage.Recipe, error) {
 
 // fillFromRaw copies the uncompressed image src, whose memory layout is l, into m. Both images must have the same
 // dimensions.
-func fillFromRaw(m *pixels.Image, src []byte, l rawimage.Layout) {
+func fillFromRaw(m *pixels.Image, src []byte, l RawLayout) {
 	hasContiguousLines := l.LineStride == l.Width*l.PixelStride
 	isInterleaved := l.PixelStride == l.Channels && (l.Channels == 1 || l.ChannelStride == 1)
 	switch {
@@ -58,7 +88,7 @@ func fillFromRaw(m *pixels.Image, src []byte, l rawimage.Layout) {
 }
 
 // gatherPixels fills dst with 4-byte pixels, reading their channels from src at the pixel and channel strides in l.
-func gatherPixels(dst, src []byte, l rawimage.Layout) {
+func gatherPixels(dst, src []byte, l RawLayout) {
 	red, green, blue := src, src, src
 	if l.Channels == 3 {
 		green = src[l.ChannelStride:]

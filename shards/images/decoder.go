@@ -4,6 +4,7 @@ import (
 	"context"
 	"image"
 	"math/rand/v2"
+	"runtime"
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/images"
@@ -83,7 +84,15 @@ type Decoder struct {
 // At most GOMAXPROCS images are decoded concurrently across all calls, so choose the number of
 // loader workers based on what the storage needs.
 func (d Decoder) Fetch(files func(context.Context, batch.Step) (*batch.Batch, error)) func(context.Context, batch.Step) (*batch.Batch, error) {
-	return images.Decoder(d).Fetch(files)
+	decode := d.Batches(runtime.GOMAXPROCS(0))
+	return func(ctx context.Context, step batch.Step) (*batch.Batch, error) {
+		in, err := files(ctx, step)
+		if err != nil {
+			return nil, err
+		}
+		defer in.Release()
+		return decode(ctx, in)
+	}
 }
 
 // Batches returns a function that decodes the images of a batch into a new batch, and

@@ -157,7 +157,7 @@ class ImageRows(NamedTuple):
         return int(self.array.shape[1 + self.axes.index(axis)]) if axis in self.axes else 1
 
     def layout(self) -> dict[str, int]:
-        """Return the dimensions and strides of a contiguous copy of one image, as a Go rawimage.Layout."""
+        """Return the dimensions and strides of a contiguous copy of one image, as a Go images.RawLayout."""
         strides, size = {"c": 0}, 1
         for axis in reversed(self.axes):
             strides[axis] = size

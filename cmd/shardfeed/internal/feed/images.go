@@ -14,7 +14,6 @@ import (
 
 	"github.com/shardfeed/shardfeed/internal/files/inflight"
 	"github.com/shardfeed/shardfeed/internal/images"
-	"github.com/shardfeed/shardfeed/internal/images/rawimage"
 	"github.com/shardfeed/shardfeed/internal/platform/cores"
 	"github.com/shardfeed/shardfeed/internal/waiting/pace"
 	"github.com/shardfeed/shardfeed/shards/images/augment"
@@ -60,10 +59,10 @@ type ByteRange struct{ Memory, Offset, Size int }
 // imageServer holds the state of ServeImages.
 type imageServer struct {
 	socket      *messageSocket
-	regions     map[int][]byte             // mapped shared memory regions, keyed by the ID that Python assigned
-	fileBuffers sync.Pool                  // *bytes.Buffer values for reading image files
-	parsedOps   map[string]rawimage.Recipe // cached results of parseTransform
-	replayer    *images.Replayer
+	regions     map[int][]byte              // mapped shared memory regions, keyed by the ID that Python assigned
+	fileBuffers sync.Pool                   // *bytes.Buffer values for reading image files
+	parsedOps   map[string]images.RawRecipe // cached results of parseTransform
+	replayer    images.Replayer
 	ioLimiter   *inflight.Limiter
 }
 
@@ -91,7 +90,6 @@ func ServeImages(socket, parent int) error {
 	s := &imageServer{
 		socket:    messages,
 		regions:   map[int][]byte{},
-		replayer:  new(images.Replayer),
 		ioLimiter: inflight.FromContext(context.Background()),
 	}
 	s.fileBuffers.New = func() any { return new(bytes.Buffer) }

@@ -7,7 +7,6 @@ import (
 
 	"github.com/shardfeed/shardfeed/internal/base/parallel"
 	"github.com/shardfeed/shardfeed/internal/images"
-	"github.com/shardfeed/shardfeed/internal/images/rawimage"
 	"github.com/shardfeed/shardfeed/internal/torchrand"
 )
 
@@ -36,14 +35,14 @@ type RawImages struct {
 // RawImageGroup describes the images in a [RawImages] request that share a memory layout and a transform.
 type RawImageGroup struct {
 	Ops    string // a JSON-encoded augment.List
-	Layout rawimage.Layout
+	Layout images.RawLayout
 	Input  ByteRange // the concatenated pixels of the images
 }
 
 // rawImage is a decoded image, together with the transform to apply and the destination buffer.
 type rawImage struct {
-	transform     rawimage.Recipe
-	layout        *rawimage.Layout
+	transform     images.RawRecipe
+	layout        *images.RawLayout
 	input, output []byte
 }
 
@@ -143,7 +142,7 @@ func (s *imageServer) resolveRawImages(req *RawImages) ([]rawImage, error) {
 
 // parseTransform parses ops, a JSON list of image operations. It caches the result, because parsing takes as long as
 // transforming dozens of small images.
-func (s *imageServer) parseTransform(ops string) (rawimage.Recipe, error) {
+func (s *imageServer) parseTransform(ops string) (images.RawRecipe, error) {
 	if transform, ok := s.parsedOps[ops]; ok {
 		return transform, nil
 	}
@@ -152,7 +151,7 @@ func (s *imageServer) parseTransform(ops string) (rawimage.Recipe, error) {
 		return nil, err
 	}
 	if s.parsedOps == nil || len(s.parsedOps) == maxParsedTransforms {
-		s.parsedOps = map[string]rawimage.Recipe{}
+		s.parsedOps = map[string]images.RawRecipe{}
 	}
 	s.parsedOps[ops] = transform
 	return transform, nil
