@@ -19,7 +19,7 @@ from .recipe import CORES, Figure, Job, Turn
 
 try:
     import psutil
-except ImportError:  # python/bench.py and bench/peers report no CPU times, so they don't need psutil
+except ImportError:  # the scripts in bench/peers report no CPU times, so they don't need psutil
     psutil = None
 
 FileId = tuple[int, int]  # device number and inode number

@@ -1,12 +1,7 @@
-"""Recipes for images, tokens and tables saved by Hugging Face datasets or pyarrow.
-
-These are the only recipes that python/bench.py runs.
-"""
+"""Recipes for images, tokens and tables saved by Hugging Face datasets or pyarrow."""
 
 from __future__ import annotations
 
-import os
-import tempfile
 from collections.abc import Iterable, Iterator
 from functools import partial
 from pathlib import Path
@@ -125,29 +120,3 @@ def parquet_recipe(name: str) -> Recipe:
 
 
 RECIPES = [*map(parquet_recipe, PARQUET), *map(saved_dataset_recipe, SAVED)]
-
-
-def print_rounds(job: Job, rounds: int) -> None:
-    """Run the recipes in this process, and print a line for each round."""
-    for name in PARQUET:
-        for _ in range(rounds):
-            os.environ["SHARDFEED_CACHE"] = tempfile.mkdtemp(dir=job.scratch)
-            own, pyarrow, arrow = (next(system.run(job)) for system in parquet_recipe(name).systems)
-            first, later = (
-                own["first epoch"].value / pyarrow["first epoch"].value,
-                own["later epochs"].value / arrow["later epochs"].value,
-            )
-            print(
-                f"{PARQUET[name]} in Parquet: the first epoch takes {first:.2f} times as long as pyarrow's scan,",
-                f"later ones {later:.2f} times as long as from Arrow",
-            )
-    for name in SAVED:
-        for _ in range(rounds):
-            fast, slow = (
-                max(next(one.run(job, **setting))[""].value for setting in one.settings)
-                for one in saved_dataset_recipe(name).systems
-            )
-            print(
-                f"{SAVED[name]}: {fast:,.0f} samples/s, datasets and DataLoader {slow:,.0f}: "
-                f"{fast / slow:.0f} times as fast"
-            )

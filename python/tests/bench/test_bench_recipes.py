@@ -2,8 +2,6 @@
 
 import mmap
 import os
-import re
-import shutil
 import signal
 import subprocess
 import sys
@@ -162,29 +160,6 @@ def test_benchmark_rejects_wrong_tokens_and_missing_texts():
         drop_in.check_tokens([{"input_ids": ids[:, ::-1], "attention_mask": np.ones_like(ids)}])
     with pytest.raises(ValueError, match="texts are missing"):
         drop_in.check_tokens([{"input_ids": ids[1:], "attention_mask": np.ones_like(ids[1:])}])
-
-
-def test_bench_script_uses_installed_package_without_psutil(tmp_path):
-    pytest.importorskip("datasets")
-    pytest.importorskip("torch")
-    root = Path(__file__).parents[3]
-    (tmp_path / "python" / "shardfeed").mkdir(parents=True)
-    (tmp_path / "python" / "shardfeed" / "__init__.py").write_text("raise ImportError('these are the sources')")
-    shutil.copytree(root / "bench" / "recipes", tmp_path / "bench" / "recipes")
-    small = (
-        (root / "python" / "bench.py")
-        .read_text()
-        .replace("seconds=0.5, tiny=False), rounds=3", "seconds=0, tiny=True), rounds=1")
-    )
-    (tmp_path / "python" / "bench.py").write_text("import sys; sys.modules['psutil'] = None\n" + small)
-    lines = subprocess.check_output([sys.executable, tmp_path / "python" / "bench.py"], encoding="utf-8").splitlines()
-    assert [line.split(":")[0] for line in lines] == [
-        "1,024 tokens in Parquet",
-        "40 columns in Parquet",
-        "28×28 images",
-        "1,024 tokens",
-    ]
-    assert all(re.search(r"\d times as (fast|long as from Arrow)$", line) for line in lines)
 
 
 def test_memory_meter_counts_memfd_once_mapped_or_not():
