@@ -5,8 +5,6 @@
 Sleeps stand for the remote work and for the training step. --smoke runs a few batches, only to check this script.
 """
 
-from __future__ import annotations
-
 import argparse
 import functools
 import gc

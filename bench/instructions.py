@@ -7,8 +7,6 @@ of a block when it translates it, and the block's address each time that it runs
 internal/images and the packages below it, memmove and memclr, while the benchmark's timer runs.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import re

@@ -4,8 +4,6 @@ The batches are tiny, so that the loader's overhead dominates. Each figure is th
 and includes the loader's child processes.
 """
 
-from __future__ import annotations
-
 import resource
 from collections import deque
 from collections.abc import Callable

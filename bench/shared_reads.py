@@ -3,8 +3,6 @@
 Each figure is the best of several alternating rounds over all items, in a shuffled order.
 """
 
-from __future__ import annotations
-
 import pickle
 import random
 import time

@@ -3,8 +3,6 @@
 Nothing runs this file. It is outside the package, since _frameworks may not import the packages of the loaders.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:

@@ -1,7 +1,5 @@
 """Build the files of a release in dist/, and check them. It publishes and tags nothing."""
 
-from __future__ import annotations
-
 import argparse
 import shutil
 import sys

@@ -1,7 +1,5 @@
 """Build the release artifacts: the sdist from the commit, wheels from the sdist, and archives from the wheels."""
 
-from __future__ import annotations
-
 import gzip
 import io
 import tarfile

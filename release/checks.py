@@ -1,7 +1,5 @@
 """Check the release artifacts."""
 
-from __future__ import annotations
-
 import json
 import os
 import platform

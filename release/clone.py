@@ -1,7 +1,5 @@
 """Identify and validate the commit to release."""
 
-from __future__ import annotations
-
 import re
 import runpy
 from pathlib import Path

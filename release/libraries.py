@@ -4,8 +4,6 @@ They come from conda-forge, which builds them for glibc 2.17, old macOS versions
 keeps old packages available.
 """
 
-from __future__ import annotations
-
 import json
 import shutil
 from pathlib import Path

@@ -3,8 +3,6 @@
 The layout is defined in Apple's mach-o/loader.h.
 """
 
-from __future__ import annotations
-
 import struct
 from typing import NamedTuple
 

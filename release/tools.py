@@ -1,7 +1,5 @@
 """Helpers for running commands and installing the tools that a release needs."""
 
-from __future__ import annotations
-
 import hashlib
 import os
 import subprocess

@@ -4,8 +4,6 @@
 the peak "memory". For memory, the responses contain bytes in place of seconds. The digest covers epoch 0, as int64.
 """
 
-from __future__ import annotations
-
 import argparse
 import multiprocessing
 import resource

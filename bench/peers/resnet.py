@@ -1,7 +1,5 @@
 """Measures a training step of torchvision's ResNet-18 on one thread, in the faster of two memory formats."""
 
-from __future__ import annotations
-
 import argparse
 from collections.abc import Callable
 from functools import partial

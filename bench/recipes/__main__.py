@@ -1,7 +1,5 @@
 """The program behind `shardfeed bench --recipes`, which documents and passes the arguments."""
 
-from __future__ import annotations
-
 import argparse
 import importlib
 import json

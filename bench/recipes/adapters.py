@@ -3,8 +3,6 @@
 Each order parameter is an iterable that yields the row numbers of one batch at a time.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator
 from typing import Any
 

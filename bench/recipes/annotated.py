@@ -1,7 +1,5 @@
 """A memory benchmark for a Dataset that stores annotations in a list of dicts, as vision-language Datasets do."""
 
-from __future__ import annotations
-
 import json
 import random
 from collections.abc import Iterator, Sequence

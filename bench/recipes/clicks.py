@@ -1,7 +1,5 @@
 """Recipes for a table shaped like Criteo's click logs: a label, 13 integers with missing values, and 26 strings."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable, Iterable, Iterator
 from functools import partial

@@ -1,7 +1,5 @@
 """Runs a recipe: finds each system's best setting, measures the systems in turn, and compares their results."""
 
-from __future__ import annotations
-
 import importlib
 import importlib.metadata
 import re

@@ -1,7 +1,5 @@
 """Recipes that pass identical arguments to shardfeed.DataLoader and PyTorch's DataLoader."""
 
-from __future__ import annotations
-
 import importlib
 import os
 from collections.abc import Iterable, Iterator

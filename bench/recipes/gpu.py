@@ -3,8 +3,6 @@
 cmd/shardfeed/internal/bench/gpu.go has the Go side of each task. The same code times Go and PyTorch.
 """
 
-from __future__ import annotations
-
 import itertools
 import json
 import multiprocessing

@@ -1,7 +1,5 @@
 """Recipes for a local folder of images."""
 
-from __future__ import annotations
-
 import importlib
 import io
 import itertools

@@ -1,7 +1,5 @@
 """Measures the time and memory of this process and its descendants."""
 
-from __future__ import annotations
-
 import glob
 import itertools
 import os
@@ -44,7 +42,7 @@ def commit(clone: Path = Path(__file__).parent) -> str:
     try:
         is_dirty = git("status", "--porcelain", "--untracked-files=no")  # describe --dirty would write the index
         return git("rev-parse", "--short=8", "HEAD") + ("-dirty" if is_dirty else "")
-    except (OSError, subprocess.CalledProcessError):  # fmt: skip  # Python 3.12 needs the parentheses
+    except (OSError, subprocess.CalledProcessError):
         return ""
 
 

@@ -1,7 +1,5 @@
 """Simulates slow storage by mounting a directory through bench/slowfs."""
 
-from __future__ import annotations
-
 import ctypes
 import json
 import os

@@ -4,8 +4,6 @@ It prints its port, and answers GET /BUCKET/KEY with the file FOLDER/KEY after a
 serves urllib and boto3 alike. A real S3 server would take much of the CPU time that the loaders need.
 """
 
-from __future__ import annotations
-
 import asyncio
 import sys
 from contextlib import closing, suppress

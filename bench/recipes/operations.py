@@ -3,8 +3,6 @@
 bench/operations has shardfeed's side of each operation, under the same name.
 """
 
-from __future__ import annotations
-
 import io
 import os
 import resource

@@ -1,7 +1,5 @@
 """Recipes in the "waits" group that test how a loader adapts its prefetch depth, worker count and memory use."""
 
-from __future__ import annotations
-
 import multiprocessing
 import os
 import pkgutil

@@ -1,7 +1,5 @@
 """A recipe that streams chats with images, and compares packing with padding to the longest chat in the batch."""
 
-from __future__ import annotations
-
 import itertools
 import json
 from collections.abc import Iterator

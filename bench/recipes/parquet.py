@@ -1,7 +1,5 @@
 """Recipes that decode Parquet files containing token lists or chats into Arrow files."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable, Iterator
 from functools import partial

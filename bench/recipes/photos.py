@@ -4,8 +4,6 @@ Red increases from left to right, green from top to bottom, and blue with the cl
 the same noise texture, which cancels out when one channel is subtracted from another.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from pathlib import Path
 from typing import Any

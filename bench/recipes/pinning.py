@@ -1,7 +1,5 @@
 """Ensures that every system delivers its batches in pinned memory if there is a GPU, as in real training."""
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Iterator, Mapping
 from typing import Any

@@ -1,7 +1,5 @@
 """Data preparation recipes, which read rows, filter or split them, and write the result."""
 
-from __future__ import annotations
-
 import json
 import os
 import shutil

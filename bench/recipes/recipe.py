@@ -1,7 +1,5 @@
 """The types that describe a recipe, its systems and its measurements."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, nullcontext

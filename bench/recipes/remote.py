@@ -1,7 +1,5 @@
 """The training recipe for images on S3. Each system reads its preferred format and starts with an empty cache."""
 
-from __future__ import annotations
-
 import io
 import itertools
 import os

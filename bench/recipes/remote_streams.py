@@ -1,7 +1,5 @@
 """Recipes in which a single rank of a large job streams raw text from thousands of large files on S3."""
 
-from __future__ import annotations
-
 import itertools
 import json
 import os

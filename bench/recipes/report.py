@@ -1,7 +1,5 @@
 """Formats results as Markdown."""
 
-from __future__ import annotations
-
 from statistics import median
 from typing import Any
 

@@ -3,8 +3,6 @@
 The batches take almost no time to build, so the longest wait for a batch after a kill is the cost of the restart.
 """
 
-from __future__ import annotations
-
 import random
 import statistics
 from collections.abc import Iterator

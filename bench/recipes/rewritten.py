@@ -1,7 +1,5 @@
 """torchvision's augmented and evaluation recipes, rewritten for other libraries."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterator
 from typing import Any

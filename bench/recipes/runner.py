@@ -1,7 +1,5 @@
 """Runs each system in a child process, which is suspended while other systems are measured."""
 
-from __future__ import annotations
-
 import atexit
 import gc
 import multiprocessing
@@ -84,7 +82,7 @@ class Runner:
             self.pipe.send(True)
             timeout = PATIENCE + 2 * self.job.seconds
             answer: Turn | str = self.pipe.recv() if self.pipe.poll(timeout) else f"no answer within {timeout:.0f} s"
-        except (EOFError, ConnectionError):  # fmt: skip  # Python 3.12 needs the parentheses
+        except (EOFError, ConnectionError):
             answer = "its process has died"
         finally:
             with suppress(psutil.NoSuchProcess):

@@ -3,8 +3,6 @@
 serve_minimal uses object_server.py instead, which needs far less CPU time.
 """
 
-from __future__ import annotations
-
 import multiprocessing
 import os
 import secrets

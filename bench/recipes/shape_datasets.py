@@ -1,7 +1,5 @@
 """Datasets and transforms modeled on the code patterns ("shapes") found in public training programs."""
 
-from __future__ import annotations
-
 import io
 import random
 from collections.abc import Callable, Sequence

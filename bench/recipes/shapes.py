@@ -3,8 +3,6 @@
 The Datasets are defined in shape_datasets.py and tensor_datasets.py.
 """
 
-from __future__ import annotations
-
 import importlib
 import os
 from collections.abc import Callable, Iterator

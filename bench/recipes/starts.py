@@ -1,7 +1,5 @@
 """Recipes that compare the CPU cost of starting an epoch in shardfeed.DataLoader and PyTorch's DataLoader."""
 
-from __future__ import annotations
-
 import importlib
 from collections.abc import Iterator
 from functools import partial

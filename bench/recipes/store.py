@@ -1,7 +1,5 @@
 """Caches generated datasets on disk between runs."""
 
-from __future__ import annotations
-
 import functools
 import tempfile
 from collections.abc import Callable

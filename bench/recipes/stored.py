@@ -1,7 +1,5 @@
 """Recipes for images, tokens and tables saved by Hugging Face datasets or pyarrow."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from functools import partial
 from pathlib import Path

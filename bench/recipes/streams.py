@@ -1,7 +1,5 @@
 """Recipes that read compressed JSON lines, and filter, shuffle, tokenize and pack them on the fly."""
 
-from __future__ import annotations
-
 import itertools
 import multiprocessing
 import os

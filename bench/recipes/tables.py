@@ -1,7 +1,5 @@
 """Recipes for a table with 40 numeric columns."""
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Iterable, Iterator
 from functools import partial

@@ -1,7 +1,5 @@
 """Datasets modeled on programs that convert images to tensors or arrays early, and transform them in that form."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

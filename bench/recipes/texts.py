@@ -4,8 +4,6 @@ A document's first line contains a GOOD or BAD marker, the document number, and 
 batch therefore reveals whether its documents are filtered, shuffled and intact.
 """
 
-from __future__ import annotations
-
 import functools
 import json
 import os

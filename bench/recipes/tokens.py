@@ -4,8 +4,6 @@ Each document consists of consecutive token IDs, and each source uses a separate
 and the mixing ratio can therefore be recovered from a batch.
 """
 
-from __future__ import annotations
-
 import itertools
 import os
 from collections.abc import Iterable, Iterator

@@ -1,7 +1,5 @@
 """Recipes that compare unmodified PyTorch programs with versions rewritten for other loaders."""
 
-from __future__ import annotations
-
 import importlib
 from collections.abc import Iterable, Iterator
 from functools import partial

@@ -1,7 +1,5 @@
 """Recipes in which all loaders run the same Dataset, which is written in Python."""
 
-from __future__ import annotations
-
 import multiprocessing
 import statistics
 from collections.abc import Callable, Iterable, Iterator

@@ -3,8 +3,6 @@
 Most files are hard links, which the slow mount presents as separate files.
 """
 
-from __future__ import annotations
-
 import io
 import os
 import subprocess

@@ -3,8 +3,6 @@
 To add a recipe, add a call to scenario to RECIPES.
 """
 
-from __future__ import annotations
-
 import importlib
 import shutil
 import time

@@ -3,8 +3,6 @@
 The folder has WAV, FLAC or Ogg files of one sample rate.
 """
 
-from __future__ import annotations
-
 import io
 import random
 import sys

@@ -3,8 +3,6 @@
 Each line has "messages", a list of {"role": …, "content": …}.
 """
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Iterator
 from functools import partial

@@ -1,7 +1,5 @@
 """The usual DDP program, with its own Dataset, samplers and collate_fn: python ddp_tutorial.py"""
 
-from __future__ import annotations
-
 import tempfile
 
 import torch

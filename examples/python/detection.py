@@ -3,8 +3,6 @@
 The data has the columns "image", "width", "height" and "objects", a list of {"box": [x1, y1, x2, y2], "label": n}.
 """
 
-from __future__ import annotations
-
 import sys
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence

@@ -6,8 +6,6 @@
 It makes a small corpus, and forks its ranks on the CPU. A real run starts train with torchrun.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import random

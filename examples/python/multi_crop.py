@@ -1,7 +1,5 @@
 """Make two large and four small views of each photo, for self-supervised training: python multi_crop.py photos"""
 
-from __future__ import annotations
-
 import sys
 from typing import Any
 

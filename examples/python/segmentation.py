@@ -3,8 +3,6 @@
 The data has the image columns "image" and "mask". The pixels of a mask are class numbers.
 """
 
-from __future__ import annotations
-
 import sys
 
 from shardfeed import Images, Loader

@@ -3,8 +3,6 @@
 Start it again on any number of ranks that divides GLOBAL_BATCH. Each sample gets the same augmentation.
 """
 
-from __future__ import annotations
-
 import os
 import sys
 from pathlib import Path

@@ -6,8 +6,6 @@ keys as an ordinary state. The per-rank data is packed into one of the existing 
 _loading.states.merge_states and _dataloader.state.record.merge_rank_states.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, Any
 

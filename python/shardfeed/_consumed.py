@@ -1,7 +1,5 @@
 """Report how much data a run has consumed, based on its saved states. Go's pipeline.Consumed does the counting."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 from collections.abc import Mapping, Sequence

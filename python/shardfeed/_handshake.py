@@ -1,7 +1,5 @@
 """Check that the Go executable has the same version as this package, since their protocol changes between versions."""
 
-from __future__ import annotations
-
 import errno
 import functools
 import os

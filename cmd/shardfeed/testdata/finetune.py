@@ -7,8 +7,6 @@ from the run's first checkpoint, because its initial values are random. AUGMENTE
 --augment, whose test loss shows whether both programs prepare test images alike.
 """
 
-from __future__ import annotations
-
 import json
 import sys
 

@@ -4,8 +4,6 @@ Usage: python recipes.py [SEEDS], in this directory on x86-64, and in arm64/ on 
 torchvision 0.29.2 and Pillow 13.
 """
 
-from __future__ import annotations
-
 import json
 import pathlib
 import sys

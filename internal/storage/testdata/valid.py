@@ -1,7 +1,5 @@
 """Writes Arrow files with columns of every layout to valid/. Written by pyarrow 26.0.1."""
 
-from __future__ import annotations
-
 import decimal
 import pathlib
 from typing import Any

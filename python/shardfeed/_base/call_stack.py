@@ -1,7 +1,5 @@
 """Identify the line and the for loop in the user's program that are calling shardfeed."""
 
-from __future__ import annotations
-
 import dis
 import inspect
 import os

@@ -1,7 +1,5 @@
 """Inspect torch's devices without initializing CUDA, which a forked worker cannot do."""
 
-from __future__ import annotations
-
 import sys
 from contextlib import AbstractContextManager, nullcontext
 from typing import Any

@@ -4,8 +4,6 @@ Only the forking thread exists in the child. A lock that a different thread held
 child forever, and a descriptor that such a thread was about to close stays open there.
 """
 
-from __future__ import annotations
-
 import os
 import threading
 from collections.abc import Callable

@@ -3,8 +3,6 @@
 Each message is sent as a frame: an 8-byte header with the message's length, followed by the message.
 """
 
-from __future__ import annotations
-
 import array
 import errno
 import socket

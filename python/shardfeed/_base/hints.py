@@ -4,8 +4,6 @@ Most describe the user's values, which can be of any type. They are Any rather t
 them at run time in ways that a type checker can't follow.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

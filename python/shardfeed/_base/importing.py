@@ -3,8 +3,6 @@
 python -m shardfeed loads this file without its package, so it imports only the standard library.
 """
 
-from __future__ import annotations
-
 import sys
 
 TYPE_CHECKING = False  # importing typing would slow down the start of every process

@@ -1,7 +1,5 @@
 """Compare, copy and format a sampler's indices. An index is usually an integer, but a sampler may yield any value."""
 
-from __future__ import annotations
-
 import operator
 import sys
 from collections import deque

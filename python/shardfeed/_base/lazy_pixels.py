@@ -7,8 +7,6 @@ When code accesses the missing attribute, Python falls back to the class, where 
 _MissingCore to call the promise. This covers every use of the pixels, and the image keeps its ordinary class.
 """
 
-from __future__ import annotations
-
 import functools
 import sys
 from typing import TYPE_CHECKING, Any, Protocol

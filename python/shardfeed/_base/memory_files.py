@@ -3,8 +3,6 @@
 On Linux they are in memory. On other systems they are unlinked temporary files on disk.
 """
 
-from __future__ import annotations
-
 import ctypes
 import mmap
 import os

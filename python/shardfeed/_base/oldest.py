@@ -1,7 +1,5 @@
 """The oldest supported versions of other libraries. The oldest Python version is in pyproject.toml."""
 
-from __future__ import annotations
-
 import re
 import sys
 

@@ -1,7 +1,5 @@
 """The rule that distinguishes a peek from a training loop. A peek is an iteration such as next(iter(loader))."""
 
-from __future__ import annotations
-
 from .call_stack import FRAMEWORKS, calling_lines, is_called_by_for_loop
 
 

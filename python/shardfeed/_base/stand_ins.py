@@ -1,7 +1,5 @@
 """Let all layers treat the results of shardfeed.shared as the list or dict that they replace."""
 
-from __future__ import annotations
-
 from typing import ClassVar
 
 

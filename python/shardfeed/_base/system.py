@@ -9,8 +9,6 @@ Windows can't share sockets and memory in the same way. So it has no reader proc
 workers there. All messages about these limits are in this module.
 """
 
-from __future__ import annotations
-
 import multiprocessing
 import os
 import signal

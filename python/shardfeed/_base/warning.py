@@ -1,7 +1,5 @@
 """Issue warnings that point at the user's line of code, and stop a resume that is known to be wrong."""
 
-from __future__ import annotations
-
 import os
 import sys
 import warnings

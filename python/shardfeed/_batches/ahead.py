@@ -7,8 +7,6 @@ with the training loop. Also, a background thread that is blocked in a fetch cou
 Each batch is paired with its Step, which lists the batch's rows and its position in the epoch.
 """
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Callable, Iterator
 from functools import partial

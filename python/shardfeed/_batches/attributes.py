@@ -1,7 +1,5 @@
 """Search the attributes of arbitrary objects for tensors, without running any of the objects' own code."""
 
-from __future__ import annotations
-
 import sys
 from collections import deque
 from collections.abc import Callable, Collection

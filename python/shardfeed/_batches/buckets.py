@@ -4,8 +4,6 @@ A bucket is a group of rows of similar length (see Dataset.bucket). With user-su
 column, so the columns to pad are detected from their values.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from typing import Any

@@ -6,8 +6,6 @@ The functions bucket, packed and flattened wrap a Columns object, which they rec
 group of rows of similar length. A packed row contains several documents, concatenated to a fixed number of tokens.
 """
 
-from __future__ import annotations
-
 import struct
 import sys
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence

@@ -3,8 +3,6 @@
 A leaf is a value that is not searched any further, such as a tensor or a string.
 """
 
-from __future__ import annotations
-
 import array
 import copy
 import dataclasses

@@ -4,8 +4,6 @@ A batch may end with padding rows: repeated rows that give all ranks the same ba
 reported. It only reduces the batch's padding count.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Mapping, Sequence
 from typing import Any, NamedTuple

@@ -1,7 +1,5 @@
 """Copy batches to a GPU in two stages: an upload in the background, and a hand-over to the training loop's stream."""
 
-from __future__ import annotations
-
 from collections.abc import Hashable
 from functools import cache, partial
 from typing import TYPE_CHECKING, Any, NamedTuple

@@ -4,8 +4,6 @@ Go computes the float that each of the 256 values of a channel becomes, and the 
 Arithmetic on the GPU could round differently from Go's.
 """
 
-from __future__ import annotations
-
 import base64
 import dataclasses
 from collections.abc import Mapping

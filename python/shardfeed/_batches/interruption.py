@@ -5,8 +5,6 @@ raising. Each generator above it passes that on without counting a batch, and Cl
 following next() repeats the copy.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Generator, Iterator
 from typing import Any
 

@@ -7,8 +7,6 @@ The pinned memory comes from PyTorch's allocator, which does not reuse it until 
 the Loader's own shared memory would not give that guarantee.
 """
 
-from __future__ import annotations
-
 import math
 import sys
 from collections.abc import Callable, Hashable, Sequence

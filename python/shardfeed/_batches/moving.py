@@ -12,8 +12,6 @@ Its method may miss nested values, and a mapping with a device of its own moves 
 other follows. A dict or UserDict is copied first, since that lets a loader upload its tensors in the background.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import sys
 from collections import UserDict, deque

@@ -6,8 +6,6 @@ A batched transform maps many input rows to many documents. Unless it reports wh
 exact origin is unknown, and all input rows of that call are listed as candidates.
 """
 
-from __future__ import annotations
-
 import io
 import json
 import os

@@ -1,7 +1,5 @@
 """Pin the objects of a batch that do so themselves, and create the thread on which loaders pin."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
 

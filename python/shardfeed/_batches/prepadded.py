@@ -4,8 +4,6 @@ Go checks stored rows, in internal/engine/document/padding.go. It never sees the
 this module applies the same rule to the first batches that Python collates.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Mapping, Sequence
 from typing import Any

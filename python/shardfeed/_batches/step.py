@@ -1,7 +1,5 @@
 """Define Step, which describes one batch before its rows are read, and helpers for row indices."""
 
-from __future__ import annotations
-
 import operator
 from collections.abc import Iterable, Sequence
 from typing import Any, NamedTuple, SupportsIndex

@@ -4,8 +4,6 @@ Plain Python numbers have no dtype, so an int16 column would become int64 on its
 preserve the dtype of values that a transform returns unchanged. See _transforms/values.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from typing import Any, TypeVar
 

@@ -1,7 +1,5 @@
 """Choose how a DataLoader moves its batches, from its device and pin_memory arguments. device.py does the moving."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Callable
 from functools import partial

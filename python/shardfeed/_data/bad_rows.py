@@ -4,8 +4,6 @@ A replacement must be an allowed row: one that the sampler could yield anyway. T
 training. A set of rows is stored as a bitmap in a bytes object, where row i is bit i % 8 of byte i // 8.
 """
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Callable, Collection, Iterator
 from typing import TYPE_CHECKING, Any

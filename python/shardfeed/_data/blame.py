@@ -5,8 +5,6 @@ out of memory, a network outage, preemption or Ctrl-C, must be raised. They are 
 message, HTTP status or traceback.
 """
 
-from __future__ import annotations
-
 import errno
 import inspect
 import os

@@ -1,7 +1,5 @@
 """Remember enough about the result of concat to extend it without opening all of its parts again."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, NamedTuple
 
 if TYPE_CHECKING:

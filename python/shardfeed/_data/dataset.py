@@ -6,8 +6,6 @@ the reader process, which is opened on demand. _table is the metadata that the r
 count ("rows"), the keys of a row ("names") and the columns in the files ("stored").
 """
 
-from __future__ import annotations
-
 import os
 import random
 import weakref

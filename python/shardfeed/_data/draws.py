@@ -3,8 +3,6 @@
 Only the reader process can draw new rows for each epoch. dataset[i] always returns a row of the same draw.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import suppress
 from typing import Any

@@ -4,8 +4,6 @@ Descriptions form a tree. Files objects are the leaves, and the subclass Operati
 nodes such as mix and pack. Several attributes and methods here are defaults that Operation overrides.
 """
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Iterator, Mapping

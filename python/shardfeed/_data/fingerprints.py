@@ -7,8 +7,6 @@ The processes of a job may each read their own files, and still save and load a 
 with "process=N", and only that process compares it with its files.
 """
 
-from __future__ import annotations
-
 import re
 from typing import TYPE_CHECKING
 

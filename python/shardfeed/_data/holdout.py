@@ -7,8 +7,6 @@ a Holdout context, and the Dataset calls allowed_replacements to get the rows th
 Sets of rows are bitmaps, as defined in bad_rows.py.
 """
 
-from __future__ import annotations
-
 import copy
 from collections.abc import Callable, Iterator, Sized
 from typing import TYPE_CHECKING, Any

@@ -5,8 +5,6 @@ Such a dataset is a view of memory-mapped Arrow files. Its table consists of blo
 _indices, which selects and reorders rows. This module reduces all that to whole files plus one array of row indices.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from typing import TYPE_CHECKING, Any
 

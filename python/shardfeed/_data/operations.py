@@ -4,8 +4,6 @@ Nothing is computed here. Operations form a tree whose leaves are Files objects.
 reader process (the Go child process), whose package pipeline executes it.
 """
 
-from __future__ import annotations
-
 import itertools
 import math
 import os

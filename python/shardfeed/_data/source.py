@@ -4,8 +4,6 @@ Files are read by the reader process, a child process written in Go. A custom ma
 this module, "table" is the metadata that the reader process returns when it opens the files.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import sys

@@ -4,8 +4,6 @@ A Stream only describes its files and its transform. A Loader passes that descri
 process written in Go, which does the reading.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable, Sequence
 from contextlib import closing

@@ -4,8 +4,6 @@ The reader process (the Go child process) reads the files, while Python workers 
 several transforms, so requests to the reader process refer to each by an index.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Mapping, Sequence
 from copy import copy

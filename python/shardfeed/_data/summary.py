@@ -1,7 +1,5 @@
 """Describe data and loaders for repr, without starting a process or reading a row."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Sequence
 
 from .files import Files

@@ -1,7 +1,5 @@
 """Look inside PyTorch's Subset and ConcatDataset, without importing torch."""
 
-from __future__ import annotations
-
 import bisect
 import sys
 from collections.abc import Iterator, Sequence

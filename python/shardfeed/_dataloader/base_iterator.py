@@ -17,8 +17,6 @@ IterableDataset again up to the saved position.
 Attributes that this file does not define, such as _base_seed, come from PyTorch's base class.
 """
 
-from __future__ import annotations
-
 from collections import abc
 from contextlib import suppress
 from typing import cast

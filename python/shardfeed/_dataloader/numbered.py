@@ -1,7 +1,5 @@
 """Implement DataLoader.batches: turn the indices of _running/numbered into tasks for the usual fetchers."""
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Generator, Iterator
 from dataclasses import dataclass

@@ -4,8 +4,6 @@ The Pacer (_pace/pacer.py) adjusts the number of workers and prefetched batches 
 Settings from the loader's arguments and the environment, as well as the Setup from which stats() builds its advice.
 """
 
-from __future__ import annotations
-
 import functools
 import os
 from typing import TYPE_CHECKING

@@ -3,8 +3,6 @@
 torchdata_states.py loads torchdata's states. Pickles refer to these classes by name, so do not move or rename them.
 """
 
-from __future__ import annotations
-
 import inspect
 from collections.abc import Iterator, Mapping, Sized
 from typing import Any, TypeVar

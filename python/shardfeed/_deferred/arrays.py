@@ -9,8 +9,6 @@ array, so the result has the library's values and strides. From then on, the Sta
 result.
 """
 
-from __future__ import annotations
-
 import copy
 import functools
 import operator

@@ -1,7 +1,5 @@
 """A self-check that compares each kind of operation in Go and Pillow before any image is deferred."""
 
-from __future__ import annotations
-
 import io
 import sys
 from collections.abc import Callable

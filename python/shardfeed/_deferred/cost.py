@@ -7,8 +7,6 @@ passes each to numpy, pays for a call to Go to do work that is nearly free in Pi
 time that a Pillow function spends on one pixel, which is a few nanoseconds.
 """
 
-from __future__ import annotations
-
 from .specs import ImageSpec, Size, SourceImage
 
 _RECORDING_COST = 6_000  # the cost of deferring one image or tensor and describing it to Go

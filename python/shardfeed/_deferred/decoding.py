@@ -7,8 +7,6 @@ them the file's bytes as a Tensor subclass, whose __torch_function__ intercepts 
 therefore runs as usual, in every version of the libraries.
 """
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING, Any

@@ -9,8 +9,6 @@ Cheap operations are recorded only if the image is already deferred. Expensive o
 ordinary image, whose pixels are then copied.
 """
 
-from __future__ import annotations
-
 import enum
 import functools
 import importlib

@@ -1,7 +1,5 @@
 """Create deferred images: lazy Pillow images (see lazy_pixels) that hold a spec instead of pixels."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Any
 
 from .._base import lazy_pixels

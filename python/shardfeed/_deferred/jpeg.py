@@ -5,8 +5,6 @@ produces wrong pixels. So a file loads if libjpeg accepts its header, and its on
 marker.
 """
 
-from __future__ import annotations
-
 import functools
 import io
 import os

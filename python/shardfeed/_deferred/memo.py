@@ -1,7 +1,5 @@
 """Cache the results of calls to torch and other libraries, which later samples usually repeat."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

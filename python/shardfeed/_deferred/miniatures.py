@@ -6,8 +6,6 @@ values in each dimension that agrees with the input in all of this. torch runs t
 strides of its result are scaled back up.
 """
 
-from __future__ import annotations
-
 import functools
 from collections.abc import Callable, Sequence
 from typing import NamedTuple

@@ -21,8 +21,6 @@ For example, a 3×224×224 image starts with one digit per dimension. Its width 
 Functions return None if their result cannot be represented this way.
 """
 
-from __future__ import annotations
-
 import functools
 from collections.abc import Sequence
 from typing import Any, NamedTuple

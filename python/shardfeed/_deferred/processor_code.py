@@ -5,8 +5,6 @@ module's functions. It stays within the image processing modules. A name may ref
 so the result is an overestimate.
 """
 
-from __future__ import annotations
-
 import functools
 import sys
 from collections.abc import Iterator

@@ -14,8 +14,6 @@ while the processor's preprocess method runs, and only if that method can reach 
 Stand-ins in the result of preprocess are replaced by real arrays.
 """
 
-from __future__ import annotations
-
 import functools
 import inspect
 import sys

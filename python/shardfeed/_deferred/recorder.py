@@ -1,7 +1,5 @@
 """Decide whether to record the image operations of each batch, and report the outcome."""
 
-from __future__ import annotations
-
 import importlib
 import sys
 import time

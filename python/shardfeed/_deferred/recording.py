@@ -1,7 +1,5 @@
 """Keep track of the deferred images and tensors of one batch, and have Go compute them."""
 
-from __future__ import annotations
-
 import sys
 import weakref
 from abc import ABC, abstractmethod

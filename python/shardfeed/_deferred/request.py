@@ -1,7 +1,5 @@
 """Build the request that tells Go which images to compute and where to write them."""
 
-from __future__ import annotations
-
 from base64 import b64encode
 from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING, NamedTuple

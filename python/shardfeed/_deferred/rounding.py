@@ -10,8 +10,6 @@ rounding boundary, so that even one differently fused multiplication is detected
 tests/images/test_other_processor.py verifies this, with Go and Pillow on different CPU architectures.
 """
 
-from __future__ import annotations
-
 import importlib
 import io
 from collections.abc import Iterator

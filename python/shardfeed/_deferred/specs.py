@@ -1,7 +1,5 @@
 """Describe an image as a source and operations, and compute it with Pillow."""
 
-from __future__ import annotations
-
 import functools
 import sys
 from collections import Counter

@@ -6,8 +6,6 @@ a 16×16 image with the values 0 to 255. torch itself runs the operations on the
 torch's, and Go only has to look up each pixel.
 """
 
-from __future__ import annotations
-
 import functools
 from collections.abc import Callable
 from typing import TYPE_CHECKING

@@ -5,8 +5,6 @@ They change the lookup tables of a tensor's images (see tables.py).
 These functions round each value once, so a result doesn't depend on the value's position in a vector.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable
 from typing import Any

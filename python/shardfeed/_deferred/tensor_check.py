@@ -5,8 +5,6 @@ Pillow. Neither is an error, so there is no warning: the library then runs that 
 reader first needs it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 
 from .._imaging.interception import recording_into

@@ -11,8 +11,6 @@ instance holds a reference to its class. If the class's reference count has grow
 collector's object lists are searched for these untracked tensors.
 """
 
-from __future__ import annotations
-
 import copyreg
 import gc
 import operator

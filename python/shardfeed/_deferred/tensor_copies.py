@@ -4,8 +4,6 @@ Each record function returns a View of a new storage, or None if torch must run 
 the strides of the result.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Sequence
 from typing import Any

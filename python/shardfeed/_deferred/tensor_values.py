@@ -5,8 +5,6 @@ As in torch, a tensor is a View of a Storage, and all views of a storage see eac
 that a storage which is only copied is never computed.
 """
 
-from __future__ import annotations
-
 import ctypes
 import functools
 import math

@@ -5,8 +5,6 @@ yields the view's shape and strides. A second run, on a probe tensor whose strid
 input dimension each dimension of the view corresponds to.
 """
 
-from __future__ import annotations
-
 import functools
 import math
 from collections.abc import Callable, Sequence

@@ -9,8 +9,6 @@ tensor's device. If it accesses the memory first, it gets an error. tensor_class
 pending tensors.
 """
 
-from __future__ import annotations
-
 import functools
 import sys
 import weakref

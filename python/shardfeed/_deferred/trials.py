@@ -10,8 +10,6 @@ The number of rounds between trials doubles as long as the same mode wins. It is
 overhead of trials small.
 """
 
-from __future__ import annotations
-
 import math
 import statistics
 from collections import deque

@@ -6,8 +6,6 @@ calls info.pop("exif", None), or sees that there is no "exif", concludes that th
 these calls, so that shardfeed.write can strip that metadata from the file.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 ALL_METADATA = "*"  # in a set of removed keys, this stands for all keys

@@ -4,8 +4,6 @@ A request is JSON. A response is a kind and a size, both int64, followed by that
 responses, such as warnings. The last one is always a result or a failure.
 """
 
-from __future__ import annotations
-
 import itertools
 import json
 import os

@@ -4,8 +4,6 @@ The reader process keeps each block of input rows, so that it can copy the value
 Python therefore needs only a handle to the block, and fetches image files only if the transform uses an image.
 """
 
-from __future__ import annotations
-
 import os
 import threading
 import weakref

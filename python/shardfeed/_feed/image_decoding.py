@@ -7,8 +7,6 @@ read_header predicts which one is used.
 "Info" means Image.info, Pillow's metadata dict. The parameter `where` describes the file for error messages.
 """
 
-from __future__ import annotations
-
 import io
 from contextlib import suppress
 from enum import Enum

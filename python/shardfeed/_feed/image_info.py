@@ -5,8 +5,6 @@ says how to rotate or flip the stored pixels to make the image upright. For exam
 180 degrees.
 """
 
-from __future__ import annotations
-
 import re
 import struct
 from collections.abc import Iterator

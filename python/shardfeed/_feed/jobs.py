@@ -4,8 +4,6 @@ The reader process (the Go child process) sends a worker a job, which is a group
 back the result, which also requests the next job. The Go counterpart is cmd/shardfeed/internal/feed/jobs.
 """
 
-from __future__ import annotations
-
 import json
 import struct
 from collections.abc import Mapping, Sequence

@@ -4,8 +4,6 @@ The process starts with one control socket. A control message is a list of int64
 Remote calls (calls.py) use additional sockets, which are passed to the process over the control socket.
 """
 
-from __future__ import annotations
-
 import array
 import os
 import select

@@ -9,8 +9,6 @@ reader process (the Go child process). When a worker builds the batch, it has Go
 The main process then creates ordinary images from those pixels, so Pillow converts each image only once.
 """
 
-from __future__ import annotations
-
 import pickle
 from collections.abc import Callable
 from dataclasses import dataclass

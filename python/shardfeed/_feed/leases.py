@@ -5,8 +5,6 @@ inherited the buffer has exited. To detect that exit, the child holds the write 
 The parent polls the read end, which reports end-of-file once the child is gone.
 """
 
-from __future__ import annotations
-
 import mmap
 import multiprocessing
 import os

@@ -18,8 +18,6 @@ This module uses these terms for images:
 The parameter `where` is always a description of the file for error messages.
 """
 
-from __future__ import annotations
-
 import functools
 import sys
 from collections.abc import Callable

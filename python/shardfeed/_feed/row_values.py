@@ -4,8 +4,6 @@ The reader process (the Go child process) sends the arguments for these function
 unpickles a row.
 """
 
-from __future__ import annotations
-
 import sys
 from datetime import UTC, datetime, timedelta
 from itertools import zip_longest

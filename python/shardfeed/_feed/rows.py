@@ -13,8 +13,6 @@ Four kinds stand for images that are still encoded. make_image is a callback tha
 - "held": during shardfeed.write, the file stays in the reader process until it is needed (see held.py).
 """
 
-from __future__ import annotations
-
 import io
 import pickle
 from collections.abc import Callable, Iterator, Sequence

@@ -8,8 +8,6 @@ So the decoder calls record() for each time value that it creates, with the coun
 encoder calls find() with the same object, and stores that original count and unit.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar

@@ -4,8 +4,6 @@ Each open Dataset is a numbered "table" in that process. The class Table is the 
 calls, such as requests for rows.
 """
 
-from __future__ import annotations
-
 import itertools
 import os
 import threading

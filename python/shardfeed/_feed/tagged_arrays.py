@@ -5,8 +5,6 @@ keys that start with $$ mark special values (see _writing/tagged.py). A row is {
 inside the value is {"$$tensor": [dtype, {"$$bytes": [base64]}, *shape]}.
 """
 
-from __future__ import annotations
-
 import json
 from base64 import b64decode
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """Support Loader in Accelerate's prepare, skip_first_batches and gather_for_metrics, which Trainer also uses."""
 
-from __future__ import annotations
-
 import sys
 import zlib
 from collections.abc import Iterator

@@ -8,8 +8,6 @@ is applied only if the program skips batches, because it could also belong to an
 early. A Loader makes that decision itself: see _loading/counting.py.
 """
 
-from __future__ import annotations
-
 import json
 import pickletools
 import sys

@@ -5,8 +5,6 @@ prepare and skip_first_batches build a new PyTorch DataLoader, and store it as t
 share its position with the original loader.
 """
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Iterator
 from dataclasses import dataclass

@@ -3,8 +3,6 @@
 Otherwise the counter would restart at 0 in a resumed run.
 """
 
-from __future__ import annotations
-
 from .protocols import Record
 
 

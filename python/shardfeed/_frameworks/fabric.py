@@ -4,8 +4,6 @@ Fabric.setup_dataloaders may rebuild a loader, and wraps it in a _FabricDataLoad
 iterations, and passes the count to the sampler as the epoch.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any, NoReturn
 

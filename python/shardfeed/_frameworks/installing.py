@@ -1,7 +1,5 @@
 """Apply the patch table to the libraries that the program imports."""
 
-from __future__ import annotations
-
 from functools import partial
 
 from .._base.importing import after_import, is_imported

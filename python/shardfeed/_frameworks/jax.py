@@ -1,7 +1,5 @@
 """Convert batches for JAX."""
 
-from __future__ import annotations
-
 from collections.abc import MutableMapping
 from typing import TYPE_CHECKING
 

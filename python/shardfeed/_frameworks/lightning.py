@@ -1,7 +1,5 @@
 """Let Lightning disable a Loader's shuffling, and resume the Loader from any checkpoint."""
 
-from __future__ import annotations
-
 from typing import Any
 from weakref import WeakKeyDictionary
 

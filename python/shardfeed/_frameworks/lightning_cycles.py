@@ -6,8 +6,6 @@ epochs 0 to 2, and its epoch 1 covers 3 to 5. If any loader has no length, the n
 Loader simply keeps incrementing its epoch.
 """
 
-from __future__ import annotations
-
 import math
 from typing import Any
 from weakref import WeakKeyDictionary, ref

@@ -10,8 +10,6 @@ order of later epochs. Every new DataLoader iterator draws a seed from that gene
 resumed run do not create exactly the same iterators, so the hooks compensate for the difference.
 """
 
-from __future__ import annotations
-
 import importlib
 import inspect
 import math

@@ -6,8 +6,6 @@ it must not lose its checkpoint if the states are inconsistent, or if an excepti
 those cases, a single rank's state is saved with a warning.
 """
 
-from __future__ import annotations
-
 from typing import Any, TypeGuard
 
 from .._base.warning import ResumeWarning, warn

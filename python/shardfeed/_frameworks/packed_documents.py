@@ -1,7 +1,5 @@
 """Keep the documents of a packed row apart in a transformers model, or report that they attend to each other."""
 
-from __future__ import annotations
-
 import inspect
 import sys
 from collections.abc import Mapping

@@ -9,8 +9,6 @@ intercepted Pillow and torchvision functions. The transformers functions are dec
 version causes a warning.
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from .._base.importing import ACCELERATE, FABRIC, LIGHTNING, TRAINER

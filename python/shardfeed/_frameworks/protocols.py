@@ -7,8 +7,6 @@ Members that the wrappers only read are declared as properties, so that mypy acc
 that the wrappers only pass through are typed as Any.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, Protocol
 

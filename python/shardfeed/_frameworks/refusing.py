@@ -1,7 +1,5 @@
 """Stop a wrong resume on all ranks, even if only one rank can detect it."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 
 from .._base.warning import refuse_resume

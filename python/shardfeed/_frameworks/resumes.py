@@ -16,8 +16,6 @@ is checked. A loader is identified by its timing statistics (LoaderTimes), becau
 any copies that a framework makes.
 """
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Callable
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """Expose a Loader's batch size to Lightning's strategies, and pass their data-parallel rank to the Loader."""
 
-from __future__ import annotations
-
 import sys
 from types import SimpleNamespace
 from typing import Any

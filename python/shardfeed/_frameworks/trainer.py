@@ -1,7 +1,5 @@
 """Detect Hugging Face Trainer settings that do not work correctly with a Loader."""
 
-from __future__ import annotations
-
 import sys
 from types import FrameType
 from typing import Any

@@ -4,8 +4,6 @@ Trainer resumes by setting the epoch and skipping batches. That is not enough fo
 as the one for group_by_length, or for a Loader whose mixture or world size has changed.
 """
 
-from __future__ import annotations
-
 import math
 from typing import Any
 from weakref import WeakKeyDictionary

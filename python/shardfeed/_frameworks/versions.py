@@ -1,7 +1,5 @@
 """Check that a patch is compatible with the installed version of a library, and warn if it is not."""
 
-from __future__ import annotations
-
 import inspect
 import sys
 from collections.abc import Iterator, Mapping

@@ -1,7 +1,5 @@
 """Wrap framework functions without applying any wrapper twice, and recognize shardfeed's loaders."""
 
-from __future__ import annotations
-
 import functools
 from collections.abc import Callable
 from types import FunctionType

@@ -5,8 +5,6 @@ importing a library to slow down a run. So if the changed code belongs to a libr
 LibraryObstacle, which triggers a warning.
 """
 
-from __future__ import annotations
-
 import functools
 import os
 import platform

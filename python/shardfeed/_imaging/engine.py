@@ -4,8 +4,6 @@ Requests are sent as JSON over a socket. Files and pixels are passed in shared m
 sent to the process before their first use.
 """
 
-from __future__ import annotations
-
 import itertools
 import json
 import multiprocessing.util

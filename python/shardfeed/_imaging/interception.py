@@ -5,8 +5,6 @@ it has been imported, and does not affect pickling or other patches. The new cod
 a recording, and the original code otherwise. The original code is restored when the last thread stops recording.
 """
 
-from __future__ import annotations
-
 import os
 import threading
 from collections.abc import Callable, Iterator, Sequence

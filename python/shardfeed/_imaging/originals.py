@@ -7,8 +7,6 @@ That is slow in a newly forked process, which copies the memory page of every ob
 lets the child reuse its parent's result.
 """
 
-from __future__ import annotations
-
 import dis
 import functools
 import importlib.util

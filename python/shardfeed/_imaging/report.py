@@ -3,8 +3,6 @@
 A pickled Loader holds an empty Tally. If that class moves, add this module to _pickles.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import zlib

@@ -1,7 +1,5 @@
 """Decide whether a reader may process its images in Go, and collect statistics."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from time import perf_counter
 

@@ -3,8 +3,6 @@
 If there are none, the libraries are called "stock".
 """
 
-from __future__ import annotations
-
 import builtins
 import itertools
 import operator

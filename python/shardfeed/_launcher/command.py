@@ -1,7 +1,5 @@
 """Parse the command line of python -m shardfeed, and start the user's program."""
 
-from __future__ import annotations
-
 import os
 import re
 import subprocess

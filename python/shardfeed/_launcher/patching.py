@@ -7,8 +7,6 @@ The patch adds no public methods to DataLoader. If it added state_dict, programs
 checkpoints that cannot be loaded without python -m shardfeed.
 """
 
-from __future__ import annotations
-
 import os
 import sys
 

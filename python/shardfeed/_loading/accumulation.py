@@ -1,7 +1,5 @@
 """Validate the Loader's accumulation argument: the number of batches per optimizer step."""
 
-from __future__ import annotations
-
 from .._options.checks import integer
 
 

@@ -1,7 +1,5 @@
 """Warn about Loader settings that are valid, but probably do not yield the batches that the user expects."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from typing import Any
 

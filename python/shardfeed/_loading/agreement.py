@@ -10,8 +10,6 @@ lines that created it, and by how many Loaders those lines had created before. _
 A custom sampler divides the rows by itself, so there the ranks compare their first batches: see ShardingCheck.
 """
 
-from __future__ import annotations
-
 import json
 import os
 from collections import Counter

@@ -1,7 +1,5 @@
 """Validate the arguments of the Loader constructor."""
 
-from __future__ import annotations
-
 import functools
 import importlib
 import multiprocessing

@@ -13,8 +13,6 @@ that requirement, for a rank that merely continues its own run.
 A Feed is the connection to the reader process.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from contextlib import suppress
 from time import monotonic

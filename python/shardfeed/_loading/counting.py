@@ -31,8 +31,6 @@ In this file, `position` is the Loader's own Position, and `reader` manages the 
 reader.table describes the data. Its entry "batches" is the length of an epoch.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any
 

@@ -3,8 +3,6 @@
 A step lists the rows of one batch. Submitting it to the worker Pool returns a ticket, which identifies the result.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Generator, Iterator
 from contextlib import suppress

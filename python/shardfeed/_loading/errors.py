@@ -1,7 +1,5 @@
 """Turn a failure of the user's code, or the exit of a transform worker, into the exception for the training loop."""
 
-from __future__ import annotations
-
 import re
 
 from .._data.blame import message_of

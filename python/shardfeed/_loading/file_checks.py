@@ -6,8 +6,6 @@ Go writes the fingerprint into "order", and checks it whenever it resumes. This 
 - A Loader that does not divide its rows among the processes may read different files in each of them.
 """
 
-from __future__ import annotations
-
 from .._data import fingerprints
 from .._running.detection import torch_rank_and_size
 from .reader import Reader

@@ -1,7 +1,5 @@
 """Helpers for Loader._pass, the generator behind one `for batch in loader` loop (an iteration)."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from typing import TYPE_CHECKING, Any, NamedTuple
 

@@ -4,8 +4,6 @@ A state cannot gain keys, so the marks are a prefix of its "order", as in "loop/
 without marks has no prefix. Loader.state_dict adds the prefix, and states.py removes it before anything parses "order".
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from typing import Any, NamedTuple

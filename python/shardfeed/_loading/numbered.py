@@ -1,7 +1,5 @@
 """Implement Loader.batches: read the steps of consecutive epochs as one sequence. A step describes one batch."""
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Callable, Generator, Iterator
 from contextlib import closing

@@ -28,8 +28,6 @@ Most methods receive the Reader, which manages the Go process that samples the r
 and its entry "batches" is the length of an epoch. saving.py builds state dicts, and resuming.py interprets them.
 """
 
-from __future__ import annotations
-
 import copy
 from collections import deque
 from collections.abc import Iterator, Mapping

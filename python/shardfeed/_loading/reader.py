@@ -15,8 +15,6 @@ Terms used in this file:
 - A Stream's transform runs in worker processes (WorkerJobRunner) or, without workers, in this process (LocalJobRunner).
 """
 
-from __future__ import annotations
-
 import itertools
 import weakref
 from collections import deque

@@ -10,8 +10,6 @@ indices=09af". Here, "09af" is the digest of the indices that rank 1 yielded in 
 `reader` manages the Go process. reader.table describes the data, and its entry "batches" is the length of an epoch.
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from .._data import fingerprints

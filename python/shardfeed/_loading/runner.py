@@ -5,8 +5,6 @@ steps, and a Pacer chooses the number of workers and the prefetch depth. A Feed 
 the Go process that reads the files. "Native" image transforms run in Go instead of Python.
 """
 
-from __future__ import annotations
-
 import sys
 import weakref
 from collections.abc import Callable, Generator, Iterator

@@ -9,8 +9,6 @@ The digest is stored in saved states, so it must not change between releases. Th
 each step must know whether it is the last of the epoch, and a sampler may not have a length.
 """
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Iterable, Iterator, Sized
 from hashlib import blake2b

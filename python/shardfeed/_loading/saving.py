@@ -11,8 +11,6 @@ A state has a position ("epoch" and "batch"), and the settings that identify the
 the data, and reader.place has the rank and world size.
 """
 
-from __future__ import annotations
-
 from .._running.ranks import Place
 from .bookmarks import add_own_flag, remove_own_flag
 from .reader import Reader, has_streams

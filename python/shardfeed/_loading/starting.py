@@ -1,7 +1,5 @@
 """Decide whether a Loader has worker processes, and start them."""
 
-from __future__ import annotations
-
 import multiprocessing
 import pickle
 from collections.abc import Callable

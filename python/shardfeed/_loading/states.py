@@ -8,8 +8,6 @@ its positions in the files. With a custom sampler, each rank has its own digest 
 digest is stored under the key "indices", and usually in the SamplerInfo too.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping, Sequence
 from typing import Any, NamedTuple

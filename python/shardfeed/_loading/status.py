@@ -7,8 +7,6 @@ The functions receive the parts of a Loader. The Reader manages the reader proce
 The Runner runs the user's code, if there is any. Times accumulates the timings of the training loop.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import suppress
 

@@ -1,7 +1,5 @@
 """Let shardfeed.write run a Loader's transform and collator on row ranges of its choice."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Generator, Iterator
 from contextlib import closing
 from itertools import islice

@@ -8,8 +8,6 @@ a unit.
 describes the data. The option "OwnSampler" is true if the user has passed a custom sampler.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import TYPE_CHECKING, Any
 

@@ -6,8 +6,6 @@ and then requests jobs until there are none left. Without workers, the main proc
 whenever it would otherwise wait for a batch.
 """
 
-from __future__ import annotations
-
 import select
 import socket
 import threading

@@ -1,7 +1,5 @@
 """Parse the attributes of torchvision transforms as torchvision would, or raise Refusal if in doubt."""
 
-from __future__ import annotations
-
 import math
 import sys
 from typing import Any

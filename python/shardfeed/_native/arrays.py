@@ -1,7 +1,5 @@
 """Read the arrays of torchvision's Datasets that hold their images in memory, as their __getitem__ would."""
 
-from __future__ import annotations
-
 import sys
 from typing import Any, NamedTuple
 

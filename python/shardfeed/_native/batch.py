@@ -1,7 +1,5 @@
 """Access the samples of one batch that Go has decoded and transformed."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Callable, Sequence
 from functools import cached_property

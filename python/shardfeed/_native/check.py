@@ -4,8 +4,6 @@ The test images and seeds are fixed, so that all workers, ranks and resumed runs
 transforms use a private random number generator, so the check and other threads don't affect each other.
 """
 
-from __future__ import annotations
-
 import functools
 import io
 import sys

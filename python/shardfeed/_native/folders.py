@@ -1,7 +1,5 @@
 """Find the ImageFolder and the file behind a row of a Dataset."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Iterator
 from typing import Any

@@ -1,7 +1,5 @@
 """Recognize torchvision.io's decode_image and read_image, which return uint8 tensors, as ImageFolder loaders."""
 
-from __future__ import annotations
-
 import functools
 import sys
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """Read a file's Pillow metadata (Image.info), without decoding the pixels if possible."""
 
-from __future__ import annotations
-
 import functools
 import io
 import struct

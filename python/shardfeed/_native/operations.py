@@ -1,7 +1,5 @@
 """Translate an unmodified torchvision transform into an operation for the Go package augment."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Callable
 from typing import Any, NamedTuple

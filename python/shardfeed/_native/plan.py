@@ -1,7 +1,5 @@
 """The split of a sequence of transforms between Go and Python."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Iterator
 

@@ -1,7 +1,5 @@
 """Decide which transforms run in Go, and run them there for one reader."""
 
-from __future__ import annotations
-
 import json
 import os
 import sys

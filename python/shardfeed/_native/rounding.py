@@ -4,8 +4,6 @@ Rounding depends on the CPU, and on how a library was built. A difference is not
 That operation and all later ones run in Python, where their calls may still be deferred to Go.
 """
 
-from __future__ import annotations
-
 import functools
 import io
 import sys

@@ -1,7 +1,5 @@
 """Translate the leading transforms of a Compose into Go operations, and convert Go's result back."""
 
-from __future__ import annotations
-
 import inspect
 import sys
 from types import CodeType, FunctionType

@@ -3,8 +3,6 @@
 tests/package/test_typing.py checks that the option names here match those accepted at run time.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass

@@ -4,8 +4,6 @@ In this module, "fields" means an Images object translated to a dict for Go's pi
 combinations of settings. The "shorthand" options, such as image_size=224, abbreviate images=Images(size=224).
 """
 
-from __future__ import annotations
-
 import dataclasses
 import importlib
 import sys

@@ -3,8 +3,6 @@
 The options are translated to fields of pipeline.Config, the configuration of the Go process that reads the files.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import re
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping

@@ -1,7 +1,5 @@
 """Declare the request with which Python asks the reader process to open a dataset."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any, TypedDict
 

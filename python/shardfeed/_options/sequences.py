@@ -1,7 +1,5 @@
 """Accept any sequence in place of a list, such as the OmegaConf lists that Hydra passes."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any, TypeGuard
 

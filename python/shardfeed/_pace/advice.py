@@ -4,8 +4,6 @@ diagnose finds the cause in a Report of measurements. suggest_fix then chooses t
 slowest loading stage: "download", "decode", "gather" (reading rows into batches) or "user code".
 """
 
-from __future__ import annotations
-
 import math
 from dataclasses import dataclass
 

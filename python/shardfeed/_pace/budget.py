@@ -8,8 +8,6 @@ If replacements take too much time, the number of workers is reduced, so that ea
 worker exceeds the limit, it is kept, with a warning.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 _MAX_RESTART_OVERHEAD = 0.1  # the fraction of the workers' time that replacements may take

@@ -1,7 +1,5 @@
 """Track the private memory of a loader's workers, and suggest shardfeed.shared if it has grown large."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import cache
 

@@ -1,7 +1,5 @@
 """Measure a worker's private memory, and the memory that is still available. Outside Linux, these are estimates."""
 
-from __future__ import annotations
-
 import math
 import mmap
 import os

@@ -3,8 +3,6 @@
 A step is one iteration of the training loop: waiting for a batch, and then working on it.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 MAX_PREFETCH_FACTOR = 16  # the maximum number of prefetched batches per worker

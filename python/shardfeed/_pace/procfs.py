@@ -1,7 +1,5 @@
 """Read the files in which Linux reports resource usage and limits. On other systems, they appear to be empty."""
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Iterator

@@ -5,8 +5,6 @@ batch, divided by the number of workers. Ideally, doubling the workers halves th
 CPUs are saturated, each batch takes longer instead, and the trial fails.
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 _MIN_GROWTH = 1.5  # the workers must grow by this factor before the gain can be distinguished from noise

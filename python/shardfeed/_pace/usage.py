@@ -6,8 +6,6 @@ elapsed time, it is a number of cores: a 2 s task that ran for 1 s and waited 0.
 The reader process is the Go process that reads files for all workers.
 """
 
-from __future__ import annotations
-
 import math
 import os
 import threading

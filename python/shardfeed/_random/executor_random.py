@@ -4,8 +4,6 @@ Transforms and samplers rely on that generator for reproducible random numbers. 
 scheduler drew a number in between, their results would change. So Dask's modules get a private copy of random.
 """
 
-from __future__ import annotations
-
 import random
 import sys
 import threading

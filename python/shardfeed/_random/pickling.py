@@ -3,8 +3,6 @@
 Functions such as random.uniform and numpy.random.rand are bound methods, so they refer to these generators.
 """
 
-from __future__ import annotations
-
 import sys
 from importlib import import_module
 from typing import Any

@@ -7,8 +7,6 @@ Only the thread that "owns" the global generators may seed them. That is normall
 can "claim" them temporarily (threads.py).
 """
 
-from __future__ import annotations
-
 import random
 import struct
 import sys

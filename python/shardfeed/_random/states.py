@@ -7,8 +7,6 @@ random and numpy use Mersenne Twisters, whose state is a pair: the raw memory, a
 the library may have cached for its next call. twisters.py reads and writes these pairs.
 """
 
-from __future__ import annotations
-
 import ctypes
 import functools
 import random

@@ -12,8 +12,6 @@ shardfeed's own uses of torch's generator, such as replaying a sampler, work in 
 private_torch_generator gives a thread a separate generator. random and numpy have no equivalent mechanism.
 """
 
-from __future__ import annotations
-
 import functools
 import sys
 import threading

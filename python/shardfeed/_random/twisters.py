@@ -8,8 +8,6 @@ Both libraries generate normally distributed numbers in pairs, and cache the sec
 normal" is stored outside the twister's memory. A state is therefore a pair: (raw memory, cached normal or None).
 """
 
-from __future__ import annotations
-
 import ctypes
 import functools
 import random

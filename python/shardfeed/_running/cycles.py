@@ -1,7 +1,5 @@
 """Find out whether itertools.cycle reads a loader, directly or through wrappers such as tqdm."""
 
-from __future__ import annotations
-
 import gc
 import itertools
 import sys

@@ -3,8 +3,6 @@
 Each *_rank_and_size function returns (rank, world size), or None if its framework or launcher is not in use.
 """
 
-from __future__ import annotations
-
 import os
 import sys
 from contextlib import suppress

@@ -16,8 +16,6 @@ A "gap" is the first step of each iteration after the first, in which training w
 times.runs_code is true if Python builds the batches by running user code, and false if Go builds them.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import TYPE_CHECKING
 

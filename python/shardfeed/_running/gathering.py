@@ -15,8 +15,6 @@ torchrun's store survives all read the same number.
 store.add(key, n) atomically adds n to a counter and returns the new value, so store.add(key, 0) reads a counter.
 """
 
-from __future__ import annotations
-
 import hashlib
 import json
 import sys

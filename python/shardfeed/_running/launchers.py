@@ -4,8 +4,6 @@ srun and mpirun start processes called tasks. A task is either a rank, or a prog
 ranks. The local ranks are those on this machine.
 """
 
-from __future__ import annotations
-
 import os
 import re
 from contextlib import suppress

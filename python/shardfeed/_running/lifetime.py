@@ -4,8 +4,6 @@ A socket or shared memory must not be closed while a thread is using it. If thre
 therefore only wakes them, and the last one to return releases the resources.
 """
 
-from __future__ import annotations
-
 import sys
 import threading
 import weakref

@@ -5,8 +5,6 @@ the loader also trains, its saved position and its epochs ignore the evaluations
 position aside when an evaluation begins, and this module decides whether they return to it.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 from .._base.call_stack import BatchRequest

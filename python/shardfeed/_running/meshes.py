@@ -4,8 +4,6 @@ Ranks along a data-parallel dimension must read different rows. Ranks along a mo
 or pipeline parallelism, must read the same rows.
 """
 
-from __future__ import annotations
-
 import re
 import sys
 import weakref

@@ -3,8 +3,6 @@
 The information comes from the frameworks (detection.py), and from launchers such as srun (launchers.py).
 """
 
-from __future__ import annotations
-
 import os
 import sys
 from typing import NamedTuple

@@ -3,8 +3,6 @@
 Pickles refer to shardfeed's functions by name, and many commits share a version number, so that number is not enough.
 """
 
-from __future__ import annotations
-
 import hashlib
 import sys
 from collections.abc import Iterator

@@ -14,8 +14,6 @@ Sets of rows are encoded as bytes (_data/bad_rows.py). bitmap_from_mask builds o
 bitmap_from_indices builds one from indices, and ALL is the set of all rows.
 """
 
-from __future__ import annotations
-
 import sys
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator

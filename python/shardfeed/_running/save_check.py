@@ -7,8 +7,6 @@ which the following next() calls confirm or contradict.
 Loader and DataLoader each have an object that describes an iteration. This module uses only its identity.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass

@@ -8,8 +8,6 @@ Times.stats has diagnosis.py combine all this with the times of the reader proce
 "Native" means image processing that Go does in place of Python.
 """
 
-from __future__ import annotations
-
 import math
 import multiprocessing.util
 import os

@@ -1,7 +1,5 @@
 """Keep immutable bytes in an anonymous file, which needs neither /dev/shm nor any cleanup."""
 
-from __future__ import annotations
-
 import io
 import mmap
 import os

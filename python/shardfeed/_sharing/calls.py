@@ -5,8 +5,6 @@ next call usually reuses the frame's id. So the values are stored in the frame, 
 that takes an object without changing locals(). Setting it does not turn tracing on.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from types import FrameType
 from typing import Any

@@ -1,7 +1,5 @@
 """The function shared, and the read-only list and dict that it returns."""
 
-from __future__ import annotations
-
 import zlib
 from array import array
 from collections.abc import Iterable, Iterator, Mapping, MappingView, Sequence

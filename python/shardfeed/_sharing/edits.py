@@ -11,8 +11,6 @@ Such an edit is an error if the program never uses the edited copy (write_only.p
 wanted a temporary edit, and gets only a warning.
 """
 
-from __future__ import annotations
-
 import sys
 import weakref
 from collections.abc import Iterator

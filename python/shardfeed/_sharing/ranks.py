@@ -8,8 +8,6 @@ The kernel lets only the same user, or root, open a file through /proc. Anyone c
 trusts a file only if it belongs to the same user, is sealed against changes, and contains the same bytes.
 """
 
-from __future__ import annotations
-
 import fcntl
 import os
 import socket

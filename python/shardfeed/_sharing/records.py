@@ -7,8 +7,6 @@ Classes, functions and other shared containers are kept outside the pickles, in 
 worker in the same way as the Dataset's own class, so a class that cannot be imported by name works after a fork.
 """
 
-from __future__ import annotations
-
 import io
 import pickle
 from array import array

@@ -12,8 +12,6 @@ module recognizes the first kind. Any code that it does not understand counts as
 A "path" is an expression with the subscripts and attributes that follow it, such as row["turns"][0].text.
 """
 
-from __future__ import annotations
-
 import ast
 import itertools
 import linecache

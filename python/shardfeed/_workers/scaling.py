@@ -14,8 +14,6 @@ implements num_workers="auto":
 The limit and the paused flag are in the worker's status array, which is in shared memory.
 """
 
-from __future__ import annotations
-
 import time
 from collections import Counter
 from functools import partial

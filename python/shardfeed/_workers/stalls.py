@@ -1,7 +1,5 @@
 """Measure how long training has waited while a worker stayed on the same row, and report long stalls."""
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from .monitoring.diagnostics import Diagnostics

@@ -90,8 +90,6 @@ executor can safely run it twice. Data with a known row count is divided by row.
 file (division.py), and each task reads its files sequentially (scanning.py).
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any, Protocol
 

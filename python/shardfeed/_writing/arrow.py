@@ -1,7 +1,5 @@
 """Send in-memory Arrow data to the Go process, which copies its values into the shards."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Iterator, Sequence

@@ -1,7 +1,5 @@
 """Read rows from a pyarrow.Table or datasets.Dataset in a form that lets unchanged values be copied."""
 
-from __future__ import annotations
-
 import copy
 import json
 import os

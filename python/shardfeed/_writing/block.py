@@ -4,8 +4,6 @@ A block consists of the Arrow source data that it references (if any), a one-lin
 arrays.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Sequence
 from typing import Any, NamedTuple

@@ -3,8 +3,6 @@
 Unfinished writes store these hashes, so the algorithms must not change. fingerprint.py lists the other hashers.
 """
 
-from __future__ import annotations
-
 import dis
 import functools
 import os

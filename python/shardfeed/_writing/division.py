@@ -4,8 +4,6 @@ Files are uncounted if their row count is unknown until they are read, as with J
 would take an extra pass, so each task gets whole files, balanced by total size.
 """
 
-from __future__ import annotations
-
 import os
 from bisect import bisect_left
 from collections.abc import Mapping

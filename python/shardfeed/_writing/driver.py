@@ -5,8 +5,6 @@ can't rule out, so it only causes a warning. A Finding records whether the trans
 of several tasks are combined with max().
 """
 
-from __future__ import annotations
-
 import os
 import time
 import uuid

@@ -1,7 +1,5 @@
 """Encode a transform's results as blocks for the Go package `writing`."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import suppress
 from functools import partial

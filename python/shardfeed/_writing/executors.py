@@ -1,7 +1,5 @@
 """Submit tasks to the user's executor, wait for them, and turn executor failures into helpful errors."""
 
-from __future__ import annotations
-
 import re
 import time
 import warnings

@@ -3,8 +3,6 @@
 The base class in source.py documents the attributes and methods that these classes override.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Generator, Sequence
 
 from .._batches.step import Step

@@ -5,8 +5,6 @@ Reuse one rather than adding a fifth. The other three are _writing/digest.py (co
 _dataloader/state/fingerprint.py (batches and indices) and _transforms/streams/pickled.py (a Stream's rows).
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from contextlib import suppress
 from hashlib import blake2b

@@ -3,8 +3,6 @@
 The rows stay in that process. The Go side is feed/write.go.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import socket

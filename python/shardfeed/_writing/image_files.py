@@ -1,7 +1,5 @@
 """Replace the metadata in a JPEG, PNG or WebP file without re-encoding its pixels."""
 
-from __future__ import annotations
-
 import re
 import struct
 import zlib

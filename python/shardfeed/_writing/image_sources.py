@@ -3,8 +3,6 @@
 The user's objects are never modified.
 """
 
-from __future__ import annotations
-
 import os
 import sys
 from collections.abc import Callable

@@ -7,8 +7,6 @@ Any other image is re-encoded, and keeps its color profile and comment. As with 
 XMP data is dropped, because it describes the image before the change and may include a thumbnail of it.
 """
 
-from __future__ import annotations
-
 import io
 import sys
 from collections.abc import Collection, Mapping

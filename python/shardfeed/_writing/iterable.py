@@ -1,7 +1,5 @@
 """Read row ranges from an iterable."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Generator, Iterable, Iterator
 from functools import cached_property

@@ -1,7 +1,5 @@
 """Send the rows of one part to the Go writer, skipping those that are already stored."""
 
-from __future__ import annotations
-
 import sys
 import time
 from collections.abc import Callable

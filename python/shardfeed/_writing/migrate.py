@@ -1,7 +1,5 @@
 """Recompute a job that has an earlier format version. The Go side, writing/migrate.go, explains the steps."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from .._base.warning import warn

@@ -8,8 +8,6 @@ Time that the workers spend waiting for a free core does not count as work. Othe
 blocks, whose overhead would make it busier still.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from time import perf_counter
 from typing import NamedTuple

@@ -8,8 +8,6 @@ This module does not choose the column's type. The Go package `coltype` does tha
 pieces.
 """
 
-from __future__ import annotations
-
 import functools
 from collections.abc import Callable, Hashable, Iterator, Mapping, Sequence
 from contextlib import suppress

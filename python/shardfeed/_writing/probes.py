@@ -7,8 +7,6 @@ the checks return a set of unverified changes, which warn_unverified turns into 
 changed fingerprint, such as "code" or "files", or "state" if the transform returns different rows on each call.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import closing

@@ -1,7 +1,5 @@
 """Communicate with the Go process that writes the shards."""
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

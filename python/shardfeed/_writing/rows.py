@@ -1,7 +1,5 @@
 """Read row ranges from a source, run the transform through a Loader, and encode the results."""
 
-from __future__ import annotations
-
 import os
 from base64 import b64encode
 from collections import deque

@@ -4,8 +4,6 @@ A write reads these files only once, so the schema is inferred from their first 
 cmd/shardfeed/internal/feed/scan.go.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass

@@ -5,8 +5,6 @@ are grouped into segments: runs of consecutive blocks that were read with the sa
 with that limit gives the same blocks again, so one running checksum per segment is enough.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from hashlib import blake2b
 from typing import NamedTuple

@@ -1,7 +1,5 @@
 """Convert dict columns that are pandas Series, Polars Series or pyarrow arrays."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from contextlib import suppress
 from typing import Any

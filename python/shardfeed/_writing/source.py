@@ -3,8 +3,6 @@
 The subclasses are in sources.py and file_sources.py.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Generator, Iterator, Mapping, Sequence
 from functools import partial

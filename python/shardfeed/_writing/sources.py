@@ -3,8 +3,6 @@
 Each class defines how its rows are read and fingerprinted.
 """
 
-from __future__ import annotations
-
 import glob
 import os
 import re

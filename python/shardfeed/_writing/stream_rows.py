@@ -1,7 +1,5 @@
 """Convert the rows of a datasets.IterableDataset to Arrow, so that unchanged values keep their types."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Sequence
 from contextlib import suppress

@@ -4,8 +4,6 @@ A tag is an object with a single key that starts with $$. It represents a type t
 becomes {"$$decimal": ["1.50"]}, and the tuple (1, 2) becomes {"$$tuple": [1, 2]}.
 """
 
-from __future__ import annotations
-
 import base64
 import json
 from collections.abc import Callable, Mapping, Sequence

@@ -1,7 +1,5 @@
 """Validate a write's destination, and start, monitor, join or discard its job, using a Go subprocess."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Mapping, Sequence
 from contextlib import ExitStack

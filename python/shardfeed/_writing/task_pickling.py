@@ -1,7 +1,5 @@
 """Pickle a task whose code refers to a global random number generator. The executor itself pickles all other tasks."""
 
-from __future__ import annotations
-
 import io
 import pickle
 from concurrent import futures

@@ -3,8 +3,6 @@
 A WriteTask writes one part, and a Check verifies stored rows. driver.py submits both.
 """
 
-from __future__ import annotations
-
 import multiprocessing
 import os
 import pickle

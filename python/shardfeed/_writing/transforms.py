@@ -1,7 +1,5 @@
 """Chain the transforms of a write, and encode their results. A transform may return no row, one row or several."""
 
-from __future__ import annotations
-
 from collections.abc import Generator, Iterable, Mapping, Sequence
 from functools import partial
 from typing import Any, NamedTuple

@@ -1,7 +1,5 @@
 """Assign column names to row values, and convert numbers and tensors to NumPy arrays."""
 
-from __future__ import annotations
-
 import functools
 import sys
 from collections.abc import Mapping, Sequence

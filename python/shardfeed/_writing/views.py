@@ -3,8 +3,6 @@
 Both return rows of plain values, which carry neither class names nor the distinction between float32 and float64.
 """
 
-from __future__ import annotations
-
 import sys
 from typing import Any
 

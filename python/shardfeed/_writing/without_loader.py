@@ -1,7 +1,5 @@
 """Read a map-style Dataset on Windows, where Loader is unavailable. Rows are seeded as in a Loader."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import Any

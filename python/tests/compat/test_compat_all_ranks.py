@@ -4,8 +4,6 @@ The fixtures were written by earlier releases: see internal/compat/testdata/reco
 If a test fails, change the code, not the fixtures.
 """
 
-from __future__ import annotations
-
 import itertools
 import json
 import os

@@ -4,8 +4,6 @@ The fixtures were written by that release: see internal/compat/testdata/record.
 If a test fails, change the code, not the fixtures.
 """
 
-from __future__ import annotations
-
 import sys
 import tempfile
 from pathlib import Path

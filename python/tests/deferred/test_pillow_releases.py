@@ -1,7 +1,5 @@
 """Tests of the calls whose behavior differs between Pillow releases. Each must match the installed release."""
 
-from __future__ import annotations
-
 import gzip
 import io
 import tarfile

@@ -6,8 +6,6 @@ Earlier releases wrote the fixtures: see internal/compat/testdata/record.
 If a test fails, change the code, not the fixtures.
 """
 
-from __future__ import annotations
-
 import json
 import sys
 import tempfile

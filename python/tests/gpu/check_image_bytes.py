@@ -1,7 +1,5 @@
 """A Loader uploads floating-point images as bytes, and the GPU converts them to exactly the values of the CPU."""
 
-from __future__ import annotations
-
 import ctypes
 import dataclasses
 import io

@@ -1,7 +1,5 @@
 """Buckets of text: tokenizing in a transform, dropping bad rows, and rows that are already padded."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """The user's code runs in workers only on request, and workers are kept between epochs only on request."""
 
-from __future__ import annotations
-
 import itertools
 import os
 import random

@@ -1,7 +1,5 @@
 """Loader(drop_bad=True) omits bad rows from a batch, and reports them in `dropped`."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Test the code for Windows on Linux, by changing sys.platform. .ci/wine/python tests it with a Windows Python."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from pathlib import Path

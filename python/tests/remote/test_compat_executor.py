@@ -4,8 +4,6 @@ The fixtures were written by those releases; see internal/compat/testdata/record
 If a test fails, change the code, not the fixtures.
 """
 
-from __future__ import annotations
-
 import pickle
 import sys
 from pathlib import Path

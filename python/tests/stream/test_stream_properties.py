@@ -13,8 +13,6 @@ round.
 Set SHARDFEED_TEST_STREAMS=100:400 to run that range of seeds instead of the default ones.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import random

@@ -3,8 +3,6 @@
 It needs PyTorch and torchvision. On Linux, .ci/wine/python runs it under Wine.
 """
 
-from __future__ import annotations
-
 import os
 import random
 import re

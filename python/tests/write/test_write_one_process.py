@@ -1,7 +1,5 @@
 """write() stores what one uninterrupted process would, despite workers, resumes and edits between calls."""
 
-from __future__ import annotations
-
 import functools
 import json
 import os

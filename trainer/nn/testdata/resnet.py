@@ -10,8 +10,6 @@ A tensor is its float32 values, little-endian, in base64. To keep the file small
 the nets' weights and inputs come from a formula, and long tensors are sampled.
 """
 
-from __future__ import annotations
-
 import base64
 import json
 import math

@@ -4,8 +4,6 @@ The neighbors of a row that crashes or hangs often fail too, as the clips of one
 from every row that has failed. Its sample is discarded, so the choice affects no batch.
 """
 
-from __future__ import annotations
-
 import random
 from bisect import bisect_left
 from typing import Any

@@ -3,8 +3,6 @@
 MapIteration (map_iteration.py) and IterableIteration (iterable_iteration.py) implement it.
 """
 
-from __future__ import annotations
-
 from typing import Protocol
 
 from ..reading.reader_spec import ReaderTask, Result

@@ -1,7 +1,5 @@
 """The fetcher of a DataLoader with an executor. Importing this module imports Dask."""
 
-from __future__ import annotations
-
 from ..._batches.transfer import Transfer
 from ..reading.reader_spec import ReaderSpec
 from ..remote.executor import RemoteWorkers, executor_ignored_warning

@@ -15,8 +15,6 @@ With skip_bad, the pool also finds the rows that cause such failures, and lists 
 A fatal row is forgotten with its task, because a batch must not depend on the history of the run.
 """
 
-from __future__ import annotations
-
 import pickle
 import signal
 from collections import Counter

@@ -8,8 +8,6 @@ particular worker, TorchPool first sends empty tasks (None) to those before it. 
 task for worker 2 gets ticket 2, and tickets 0 and 1 are empty.
 """
 
-from __future__ import annotations
-
 import itertools
 from collections import deque
 from collections.abc import Callable, Collection, Iterable

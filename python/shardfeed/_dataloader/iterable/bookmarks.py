@@ -4,8 +4,6 @@ A Mark is a position: the number of batches read so far (`reads`), and their che
 from which reading can restart. An iteration's first bookmark, called the opening, is taken just before iter(dataset).
 """
 
-from __future__ import annotations
-
 from ..state.record import Bookmark, Mark
 
 

@@ -18,8 +18,6 @@ A bookmark has these fields for the states of the RNGs and of the Dataset:
     after the last row                     ending           end_state
 """
 
-from __future__ import annotations
-
 from contextlib import suppress
 from typing import Any
 

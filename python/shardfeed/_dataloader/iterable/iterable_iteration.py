@@ -14,8 +14,6 @@ These fields of a Record are used throughout:
   - previous: each copy's final mark in the iteration before this one.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 
 from ..._base.warning import ResumeWarning, warn

@@ -9,8 +9,6 @@ which reading can restart. Batches are not seeded, since the rows may depend on 
 The Result of a BeginTask has no batch. Its `batch` field carries the ResumeProblem instead, or None if there was none.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from contextlib import nullcontext
 from time import perf_counter

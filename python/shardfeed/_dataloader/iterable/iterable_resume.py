@@ -14,8 +14,6 @@ A replay that loads the Dataset's state_dict may miss the mark. The Resumer then
 Otherwise the result is None, either because the mark was reached, or because there is nothing left to try.
 """
 
-from __future__ import annotations
-
 from typing import Final, NamedTuple
 
 from ..._base.warning import ResumeWarning, warn

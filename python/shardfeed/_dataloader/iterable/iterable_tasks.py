@@ -5,8 +5,6 @@ A reader runs in each worker, or in the main process if there are no workers.
 A Mark is a position in one worker's copy of the Dataset: the number of batches read so far, and their checksum.
 """
 
-from __future__ import annotations
-
 from enum import Enum, auto
 from typing import NamedTuple
 

@@ -8,8 +8,6 @@ The samplers' own code still runs, even in a subclass or a framework's wrapper, 
 are the same as in PyTorch. This is also true for another thread that uses a sampler at the same time.
 """
 
-from __future__ import annotations
-
 from array import array
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager

@@ -11,8 +11,6 @@ the saved run. Its result is discarded, and its changes to the samplers are undo
 For example, if a stage allows two calls and this rank makes one, entering the next stage first makes one dummy call.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from contextlib import AbstractContextManager, contextmanager
 

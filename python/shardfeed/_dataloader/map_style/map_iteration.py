@@ -11,8 +11,6 @@ seed, REPEAT counts the immediately preceding iterations with the same EPOCH, SH
 BATCH is the batch's number in the epoch. batch_seeds.py has the exact definitions.
 """
 
-from __future__ import annotations
-
 import itertools
 from collections import deque
 from collections.abc import Iterable, Iterator

@@ -5,8 +5,6 @@ random number generators (batch_seeds.py), has a builder read and collate the sa
 the batch or its error together with statistics.
 """
 
-from __future__ import annotations
-
 from functools import partial
 from time import perf_counter
 

@@ -16,8 +16,6 @@ From MapIteration come _next_indices, which calls next() on the sampler's iterat
 result into a task and adds it to record.drawn and record.checksum.
 """
 
-from __future__ import annotations
-
 from ..._random.seeds import borrowing_generators, keeping_seeds
 from ..._random.states import States, get_states, set_states
 from ..._random.threads import owns_generators, settable_torch_generator

@@ -27,8 +27,6 @@ samplers.epoch_sampler is the sampler that has set_epoch, or None. From the base
 the record, _indices, which is the sampler's iterator, and _pending, the tasks to submit first.
 """
 
-from __future__ import annotations
-
 from contextlib import nullcontext
 from dataclasses import replace
 

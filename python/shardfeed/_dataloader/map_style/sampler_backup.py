@@ -5,8 +5,6 @@ or a helper object, and load_state_dict may be inexact. Restoring in place keeps
 those of a running iterator.
 """
 
-from __future__ import annotations
-
 import operator
 import sys
 from collections import deque

@@ -19,8 +19,6 @@ means that it had none left. lockstep.new_iterator() is iter(sampler), counted s
 number of calls. samplers.preserve_state() restores the random number generators and the epoch on exit.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from itertools import islice
 from typing import NamedTuple

@@ -6,8 +6,6 @@ A resumed run therefore makes the same replacements without any saved state.
 A row is an index from the sampler, and its offset is its place in the batch.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable, Iterator
 from functools import partial

@@ -7,8 +7,6 @@ A row is an index from the sampler, and its offset is its place in the batch: th
 offset 1. spec.batched is False for batch_size=None, and task.indices is then a single row.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

@@ -4,8 +4,6 @@ If the loader uses PyTorch's default_collate, we substitute a faster function th
 can customize default_collate by registering handlers, which are the functions that it calls for each type of value.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from typing import Any, NamedTuple
 

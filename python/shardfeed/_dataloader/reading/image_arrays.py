@@ -12,8 +12,6 @@ numbers, Go used the wrong ones for the later samples, so Python recomputes them
 Go stops at the first sample that it cannot produce. Python reads that sample, and Go continues after it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import NamedTuple
 

@@ -16,8 +16,6 @@ A row is an index from the sampler, and its offset is its place in the batch. Fo
 as PyTorch would.
 """
 
-from __future__ import annotations
-
 import os
 import sys
 from collections.abc import Callable, Sequence

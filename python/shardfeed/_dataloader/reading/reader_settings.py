@@ -6,8 +6,6 @@ A Record describes one iteration. record.given counts the batches that the train
 counts the earlier iterations of the same persistent workers. For new readers, both are 0 except when a run resumes.
 """
 
-from __future__ import annotations
-
 import importlib
 import sys
 from hashlib import blake2b

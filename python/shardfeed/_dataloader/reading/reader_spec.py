@@ -4,8 +4,6 @@ A reader (MapReader or IterableReader) is the object that calls the user's Datas
 usually requests for one batch, and returns a Result for each. A ReaderSpec has the settings for creating a reader.
 """
 
-from __future__ import annotations
-
 import random
 import sys
 from collections.abc import Callable

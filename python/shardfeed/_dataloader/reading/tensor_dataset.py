@@ -1,7 +1,5 @@
 """The fast path for TensorDataset: build a batch by indexing each tensor once, instead of once per row."""
 
-from __future__ import annotations
-
 import numpy
 import torch
 from torch.utils.data import Subset, TensorDataset

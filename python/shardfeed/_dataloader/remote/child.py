@@ -1,7 +1,5 @@
 """The process in which a Dask worker runs the user's code, and the handle through which the worker calls it."""
 
-from __future__ import annotations
-
 import ctypes
 import gc
 import io

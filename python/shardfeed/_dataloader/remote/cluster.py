@@ -5,8 +5,6 @@ thread, there would be a copy for each rank and thread. The ranks therefore divi
 each task. That also tells the relay which worker to avoid when a batch is overdue.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Collection
 from typing import Any

@@ -1,7 +1,5 @@
 """Describe a machine's libraries, sources and results, to warn if a Dask worker differs from the training machine."""
 
-from __future__ import annotations
-
 import functools
 import hashlib
 import io

@@ -1,7 +1,5 @@
 """Call functions on one Dask worker, from the relay's event loop."""
 
-from __future__ import annotations
-
 import asyncio
 import pickle
 import time

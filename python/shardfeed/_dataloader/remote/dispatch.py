@@ -1,7 +1,5 @@
 """Submit each batch to a Dask worker, and resubmit it if it is lost or overdue. This runs in the relay's event loop."""
 
-from __future__ import annotations
-
 import asyncio
 import statistics
 import time

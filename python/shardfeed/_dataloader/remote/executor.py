@@ -1,7 +1,5 @@
 """Validate and store a DataLoader's `executor` argument. Pickles name these classes, so do not move or rename them."""
 
-from __future__ import annotations
-
 import sys
 from importlib.util import find_spec
 from typing import Any, NamedTuple

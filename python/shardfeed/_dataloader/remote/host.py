@@ -3,8 +3,6 @@
 A killed program cannot clean up, so everything here expires when it is idle. The relay then sends it again if needed.
 """
 
-from __future__ import annotations
-
 import functools
 import os
 import resource

@@ -1,7 +1,5 @@
 """The values that the training process, the relay, the Dask workers and their children exchange."""
 
-from __future__ import annotations
-
 import math
 from dataclasses import dataclass
 from typing import NamedTuple

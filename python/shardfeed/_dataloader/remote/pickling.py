@@ -1,7 +1,5 @@
 """Pickle the user's code for another machine, and pickle the results that are sent back."""
 
-from __future__ import annotations
-
 import functools
 import hashlib
 import io

@@ -1,7 +1,5 @@
 """The worker pool of a DataLoader with an executor. Its only process is the relay."""
 
-from __future__ import annotations
-
 import math
 import mmap
 import multiprocessing

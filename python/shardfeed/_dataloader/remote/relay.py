@@ -1,7 +1,5 @@
 """The main thread of the relay, which passes tasks to the Dispatcher's thread and returns their batches in order."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import os

@@ -1,7 +1,5 @@
 """Prepare Dask workers for a job: check their release, send the Dataset, and compare them with the training machine."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 from collections import deque

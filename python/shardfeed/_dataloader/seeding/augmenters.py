@@ -5,8 +5,6 @@ have thousands of transforms, or create new ones for each sample. Instead, we in
 While a sample is being read, these give all transforms the same two generators: one of numpy, and one of random.
 """
 
-from __future__ import annotations
-
 import random
 import sys
 from collections.abc import Callable

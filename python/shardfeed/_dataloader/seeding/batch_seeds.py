@@ -34,8 +34,6 @@ iteration, or appends "+VIEW.VARIANT" to SHARD if either number is not 0. VIEW s
 VARIANT separates ranks. sample_seed() and albumentations use the same string as torch.
 """
 
-from __future__ import annotations
-
 import random
 from numbers import Integral
 from typing import NamedTuple

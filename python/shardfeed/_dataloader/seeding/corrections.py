@@ -17,8 +17,6 @@ correction, the fetcher builds the batch again, before it is delivered. Later it
 corrections, so that this usually happens only once. A SeedHistory stores them, and is part of the saved state.
 """
 
-from __future__ import annotations
-
 import gc
 import itertools
 import weakref

@@ -4,8 +4,6 @@ corrections.py compares these descriptions, so that per-batch seeding does not c
 A "generator" is one of the global random number generators, which are named "random", "numpy" and "torch".
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import NamedTuple
 

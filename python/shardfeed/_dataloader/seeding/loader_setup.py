@@ -1,7 +1,5 @@
 """Recognize loaders that were created by the same code, even after the earlier one has been garbage collected."""
 
-from __future__ import annotations
-
 import inspect
 import os
 import weakref

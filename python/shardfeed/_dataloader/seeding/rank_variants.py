@@ -11,8 +11,6 @@ The ranks take turns, so that the numbers do not depend on which rank is faster.
 because the previous rank may not have this loader. Without turns, the ranks still differ exactly where PyTorch's do.
 """
 
-from __future__ import annotations
-
 import time
 from collections import Counter
 from contextlib import suppress

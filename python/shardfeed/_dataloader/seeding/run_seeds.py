@@ -9,8 +9,6 @@ If a sampler has set_epoch, the batches' seeds are derived from three numbers, w
 `saved` is the Record from a checkpoint. samplers.epoch_sampler is the sampler that has set_epoch, or None.
 """
 
-from __future__ import annotations
-
 import torch
 
 from ..._running import ranks

@@ -20,8 +20,6 @@ and seeds it again on purpose, as an evaluation with fixed noise does.
 The global generators are named "random", "numpy" and "torch". States is a named tuple with one field for each.
 """
 
-from __future__ import annotations
-
 import weakref
 from collections.abc import Iterator
 from contextlib import contextmanager

@@ -1,7 +1,5 @@
 """Find the rows that a DataLoader's sampler may yield. Only these rows may replace a bad row."""
 
-from __future__ import annotations
-
 from typing import Any, NamedTuple
 
 from ..._running.samplers import known_rows

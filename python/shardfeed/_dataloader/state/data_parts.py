@@ -10,8 +10,6 @@ labels. These parts of a Dataset, and of the Datasets nested in it, can:
 Saved states contain these checksums, so they must not change.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress

@@ -19,8 +19,6 @@ begin tries again.
 sampler_states.py also uses DatasetState to serialize the states of samplers.
 """
 
-from __future__ import annotations
-
 from contextlib import suppress
 from typing import Any, NamedTuple
 

@@ -6,8 +6,6 @@ puts those values into the higher bits. A saved checksum may lack the higher bit
 _writing/fingerprint.py lists the package's other hashers.
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress

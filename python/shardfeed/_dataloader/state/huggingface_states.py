@@ -5,8 +5,6 @@
 2. The state omits the shuffle buffer, so it cannot restore a dataset that has one. has_shuffle_buffer detects these.
 """
 
-from __future__ import annotations
-
 import sys
 from typing import NamedTuple
 

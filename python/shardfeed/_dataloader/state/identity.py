@@ -1,7 +1,5 @@
 """Associate a value with a user's object, without modifying the object."""
 
-from __future__ import annotations
-
 import weakref
 
 

@@ -22,8 +22,6 @@ A Record describes one iteration. Its `given` counts the batches that the traini
 taken from the sampler, including prefetched ones.
 """
 
-from __future__ import annotations
-
 import copy
 from array import array
 from contextlib import suppress

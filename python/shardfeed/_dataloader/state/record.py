@@ -13,8 +13,6 @@ worker can restart. To resume, the worker restores the Bookmark, and reads forwa
 These class and field names are stored in checkpoints, so they must not change, and a new field must have a default.
 """
 
-from __future__ import annotations
-
 import base64
 import zlib
 from collections.abc import Mapping

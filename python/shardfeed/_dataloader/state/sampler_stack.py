@@ -4,8 +4,6 @@
 generators are the separate ones that the loader or a sampler has as attributes.
 """
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Iterator, Sized
 from contextlib import contextmanager, suppress

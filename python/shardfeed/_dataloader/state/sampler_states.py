@@ -24,8 +24,6 @@ state_dict for each stateful sampler. Record.sampler_states has these fields, am
 Record.now is separate: it has the sampler's epoch and the random number generators when the Record was saved.
 """
 
-from __future__ import annotations
-
 import pickle
 from contextlib import suppress
 from typing import Any

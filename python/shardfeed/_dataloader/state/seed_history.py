@@ -4,8 +4,6 @@ All dicts here are keyed by the name of a global random number generator: "rando
 modified. The class and field names are stored in checkpoints, so they must not change.
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 

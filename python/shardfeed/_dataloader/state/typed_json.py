@@ -4,8 +4,6 @@ Scalars and lists are plain JSON. Any other value is a JSON object whose only ke
 (1, 2) is {"tuple": [1, 2]}. A mapping lists its keys and then its values: {1: "a"} is {"dict": [[1], ["a"]]}.
 """
 
-from __future__ import annotations
-
 import base64
 import json
 from collections import Counter, OrderedDict, defaultdict, deque

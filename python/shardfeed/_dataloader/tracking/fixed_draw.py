@@ -3,8 +3,6 @@
 Indexing a weighted or mixed Dataset always returns the rows of one draw, so a DataLoader cannot draw them again.
 """
 
-from __future__ import annotations
-
 from torch.utils.data import DistributedSampler, RandomSampler
 
 from ..._base.warning import warn

@@ -8,8 +8,6 @@ next(iter(loader)), inside a running loop: once the peek's iterator is gone, tha
 evaluation (see _running/loops.py) is current too, until return_to_training is called.
 """
 
-from __future__ import annotations
-
 import sys
 import weakref
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """Remember how load_state_dict left a loader, in order to recognize what the program does before it iterates."""
 
-from __future__ import annotations
-
 import inspect
 from typing import Any, NamedTuple
 

@@ -10,8 +10,6 @@ We keep a checksum of the first batch of each early epoch, and check whether tha
   - sampler_states.start: each sampler's state_dict when the iteration began, or None for one that could not be saved.
 """
 
-from __future__ import annotations
-
 from ..state.record import Record
 from ..state.sampler_stack import SamplerStack
 from .resume_rules import EPOCH_ADVICE, report

@@ -15,8 +15,6 @@ The record fields that are compared:
   - progress.marks: for an IterableDataset, how far each worker has read. mark.drew means that it used random numbers.
 """
 
-from __future__ import annotations
-
 from ..._base.devices import is_cuda_in_use
 from ..._base.hints import UserDataset
 from ..._base.warning import ResumeWarning, refuse_resume, warn

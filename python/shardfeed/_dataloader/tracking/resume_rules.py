@@ -6,8 +6,6 @@ created and require its saved state, or the program may already have set the nex
 using the sampler's state_dict.
 """
 
-from __future__ import annotations
-
 from enum import Enum
 from typing import NamedTuple
 

@@ -14,8 +14,6 @@ sampler has been run again up to the saved position. These of their fields are u
 samplers.epoch_sampler is the sampler that has a set_epoch method, or None.
 """
 
-from __future__ import annotations
-
 import torch
 
 from ..._base.warning import refuse_resume

@@ -4,8 +4,6 @@ A Record describes one iteration (one `for batch in loader`), and a Progress say
 has received. The log may span several iterations.
 """
 
-from __future__ import annotations
-
 from collections import deque
 
 from ..state.record import Progress, Record

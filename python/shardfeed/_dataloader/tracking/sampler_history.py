@@ -15,8 +15,6 @@ Facts, which select a rule in resume_rules.py.
   - sampler_states.start: each sampler's state when the iteration began, or None for one that could not be saved.
 """
 
-from __future__ import annotations
-
 from ..state.record import Record, SamplerStates
 from ..state.sampler_stack import SamplerStack
 from ..state.sampler_states import Attributes, checksum, checksum_at_saved_epoch, serialize

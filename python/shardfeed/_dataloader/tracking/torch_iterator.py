@@ -5,8 +5,6 @@ Patches to PyTorch's single-process and multiprocessing iterators, or to their w
 not run that code.
 """
 
-from __future__ import annotations
-
 import inspect
 import weakref
 from collections.abc import Iterator

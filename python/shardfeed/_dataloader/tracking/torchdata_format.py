@@ -7,8 +7,6 @@ delivered since. Names that end in _at_snapshot refer to that moment. Without wo
 has_known_iter(sampler, names) reports whether a sampler's __iter__ comes from the named classes.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any, NamedTuple
 

@@ -18,8 +18,6 @@ torchdata has a "snapshot" of its own, which contains the sampler's state and ma
 checkpoint. The names that end in _at_snapshot or _since_snapshot refer to that one.
 """
 
-from __future__ import annotations
-
 import copy
 from collections.abc import Mapping
 from itertools import islice

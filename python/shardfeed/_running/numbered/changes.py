@@ -5,8 +5,6 @@ out of date at the start of an epoch, the prefetched batches are discarded and r
 are not persistent start with new copies in each epoch anyway.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Generator, Mapping
 from typing import Any
 

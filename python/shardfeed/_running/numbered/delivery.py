@@ -1,7 +1,5 @@
 """Pass numbered batches to the training loop, and measure how long it waits for them."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Generator
 from contextlib import closing

@@ -3,8 +3,6 @@
 Users rely on the seeds as on a stored format, so they must not change. docs/reference/stored-formats.md defines them.
 """
 
-from __future__ import annotations
-
 import itertools
 import pickle
 import sys

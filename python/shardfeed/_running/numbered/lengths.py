@@ -1,7 +1,5 @@
 """Refuse a change to the length of an epoch within a run, because batches() finds its start from that length."""
 
-from __future__ import annotations
-
 import weakref
 from collections import deque
 from collections.abc import Iterable

@@ -1,7 +1,5 @@
 """The cases in which a batch number cannot describe a loader's position, and what to use instead."""
 
-from __future__ import annotations
-
 import inspect
 from enum import Enum
 from typing import Any

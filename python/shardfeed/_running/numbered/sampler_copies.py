@@ -1,7 +1,5 @@
 """Copy a sampler for each epoch, so that nothing it does in one epoch affects another epoch or the program."""
 
-from __future__ import annotations
-
 import copy
 import io
 import pickle

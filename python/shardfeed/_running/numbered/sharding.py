@@ -9,8 +9,6 @@ ranks may augment the same rows differently. So a second checksum covers the ind
 match of only that one causes a warning.
 """
 
-from __future__ import annotations
-
 import io
 import pickle
 import sys

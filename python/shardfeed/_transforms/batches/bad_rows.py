@@ -7,8 +7,6 @@ rows. The training process checks that limit for all workers together, using Bad
 `row` is a row's number in the dataset, and k is its index in the batch.
 """
 
-from __future__ import annotations
-
 import numbers
 from collections.abc import Callable, Iterator
 from functools import partial

@@ -1,7 +1,5 @@
 """Define BatchSpec, the configuration from which a worker builds a Loader's batches."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass
 from functools import partial

@@ -19,8 +19,6 @@ The samples are read in one of two ways. Usually they are "preloaded" with one c
 the Dataset's __getitems__. A Dataset without that method is instead read row by row, just before each transform call.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from contextlib import nullcontext
 from functools import partial

@@ -6,8 +6,6 @@ A stored type, such as uint16, is lost when a value is converted to Python. Ther
   - write() marks the unchanged values, so that Go copies them from the source (values/copies.py).
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from functools import partial
 

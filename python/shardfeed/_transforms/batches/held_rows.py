@@ -5,8 +5,6 @@ output (values/copies.py). It also keeps their image files, which Python fetches
 object. The next request for rows makes the reader process discard all of that.
 """
 
-from __future__ import annotations
-
 import weakref
 from collections.abc import Sequence
 from functools import partial

@@ -7,8 +7,6 @@ A NativeBatch has Go's results for one column of a batch. It is "stacked" if Go 
 can serve as the batch's column without a copy. NativeRunner.note records why something had to run in Python.
 """
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Callable, Mapping, Sequence
 

@@ -11,8 +11,6 @@ Images are normally decoded by the reader process. They can also be sent encoded
 decoded and transformed (NativeColumns) by a second Go process that belongs to this worker.
 """
 
-from __future__ import annotations
-
 import json
 import sys
 from collections.abc import Callable, Iterator, Sequence

@@ -5,8 +5,6 @@ transform in jobs. Once that process knows the per-token columns, it lists them 
 detected here: every list of numbers in the row is a candidate.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import Any, NamedTuple
 

@@ -5,8 +5,6 @@ and its "items" are the entries along the first axis. For example, two rows with
 make a column of 3 items of shape [3, 8, 8], with offsets [0, 2, 3]. The Go side is internal/engine/keep.
 """
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Mapping
 from numbers import Number

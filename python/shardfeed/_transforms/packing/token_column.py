@@ -6,8 +6,6 @@ give the values [5, 6, 7] and the offsets [0, 2, 3].
 NumPy's dtype.kind is "b" for booleans, "i" and "u" for signed and unsigned integers, and "f" for floats.
 """
 
-from __future__ import annotations
-
 import struct
 import sys
 from array import array

@@ -8,8 +8,6 @@ handled in one of three ways:
   - Any other key is omitted. If it contains arrays, images or labels, Go warns the user or stops.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 from operator import itemgetter
 

@@ -4,8 +4,6 @@ Persistent workers keep their copies of the Dataset and the collator. One call o
 a copy of the samplers.
 """
 
-from __future__ import annotations
-
 import inspect
 from collections.abc import Callable, Collection, Mapping
 from types import FunctionType

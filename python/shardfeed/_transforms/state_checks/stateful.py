@@ -5,8 +5,6 @@ computing a cheap fingerprint of each (variables.py). A variable that changes on
 as when a tokenizer is loaded on the first call. A variable that changes repeatedly makes the transform stateful.
 """
 
-from __future__ import annotations
-
 from enum import Enum, auto
 from typing import NamedTuple
 

@@ -8,8 +8,6 @@ A "scan" computes all fingerprints, and takes a few microseconds per variable. I
 container, unless it is a "deep" scan.
 """
 
-from __future__ import annotations
-
 import itertools
 import operator
 import sys

@@ -8,8 +8,6 @@ Two objects observe the calls. A RandomUseDetector checks whether the transform 
 StateDetector checks whether it is stateful.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import NamedTuple
 

@@ -3,8 +3,6 @@
 Seeding a row takes longer than running a fast tokenizer on it, so seeding is skipped for transforms that don't need it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 

@@ -11,8 +11,6 @@ The first jobs are "trials", whose only purpose is to detect the transform's out
 throwaway process, so that they don't affect a stateful transform (stream_trials.py).
 """
 
-from __future__ import annotations
-
 import os
 import pickle
 from array import array

@@ -4,8 +4,6 @@ Each row also gets a checksum, its digest, with which a resumed run verifies tha
 Saved states contain digests, so the algorithm must not change. _writing/fingerprint.py lists the other such hashes.
 """
 
-from __future__ import annotations
-
 import struct
 import sys
 from collections.abc import Mapping, Sequence

@@ -10,8 +10,6 @@ depends on the current process:
 We can't use multiprocessing, because it always imports the main module, and doesn't let daemon workers have children.
 """
 
-from __future__ import annotations
-
 import importlib
 import multiprocessing.spawn
 import pickle

@@ -10,8 +10,6 @@ process, which also shows the user any real error in the transform.
 Without packing, rows are pickled into a fixed set of columns, so a trial job doesn't call the transform at all.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Any, NamedTuple

@@ -4,8 +4,6 @@ The worker is connected to the reader process, the Go process that reads the fil
 which is a group of rows, passes it to a Transformer (jobs.py), and sends back the result.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable, Sequence
 from contextlib import suppress

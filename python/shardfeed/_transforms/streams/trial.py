@@ -11,8 +11,6 @@ macOS's libraries aren't fork-safe, so other systems start a new interpreter ins
 sent there, no process is started, and every call reports a failure.
 """
 
-from __future__ import annotations
-
 import gc
 import glob
 import os

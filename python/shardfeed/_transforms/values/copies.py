@@ -23,8 +23,6 @@ Batched transforms have a fast path. If all input rows have the same keys, and s
 column. The result is then a MarkedColumns, which needs no Copy object for each unchanged value.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Callable, Collection, Hashable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field

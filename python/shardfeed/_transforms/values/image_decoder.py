@@ -22,8 +22,6 @@ Despite its name, rows.decode decodes no images. It returns a sequence that unpi
 calls a function of ours to create each of the row's images.
 """
 
-from __future__ import annotations
-
 import threading
 import weakref
 from collections.abc import Callable, Sequence

@@ -7,8 +7,6 @@ list. If it returns an equal list, even under a new key, we turn that back into 
 This module serves the transforms of Loaders and Streams. shardfeed.write() preserves types with copies.py.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator, Mapping
 from dataclasses import dataclass, field
 from typing import Any

@@ -4,8 +4,6 @@ A snapshot is normally the value's pickle, because pickles distinguish 1, 1.0 an
 of an unmodified image is its "original", the object that represents its source file. A modified image has no snapshot.
 """
 
-from __future__ import annotations
-
 import inspect
 import pickle
 from collections.abc import Hashable, Sequence

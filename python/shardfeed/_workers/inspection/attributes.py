@@ -5,8 +5,6 @@ compared by content where possible: a transform that was replaced by an equal on
 arrays in shared memory are ignored, because changes there do reach the workers.
 """
 
-from __future__ import annotations
-
 import dis
 import sys
 from argparse import Namespace

@@ -4,8 +4,6 @@ The search follows calls by name alone, so its result is approximate. It never c
 a change that was really observed: for example, a dict that __getitem__ fills is a cache.
 """
 
-from __future__ import annotations
-
 import ast
 import inspect
 import textwrap

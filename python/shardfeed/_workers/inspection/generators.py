@@ -9,8 +9,6 @@ such a generator tends to end up in the same state each time, whereas an unseede
 has a seed method is therefore only a suspect when it first advances, and is reported if it advances again.
 """
 
-from __future__ import annotations
-
 import copy
 import random
 import sys

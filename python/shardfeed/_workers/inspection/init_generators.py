@@ -11,8 +11,6 @@ A Snapshot pairs a generator with an earlier copy of it. Its is_unchanged() comp
 has_advanced() tells a generator that was used from one that was reseeded.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Iterator
 from contextlib import contextmanager

@@ -3,8 +3,6 @@
 The search reads no row of the Dataset, and estimates a container's size from a sample of its items.
 """
 
-from __future__ import annotations
-
 import gc
 import sys
 from collections import Counter, deque

@@ -4,8 +4,6 @@ The checks for unseeded random number generators and stateful transforms inspect
 of starting points, such as a Dataset and a transform.
 """
 
-from __future__ import annotations
-
 import gc
 import itertools
 import os

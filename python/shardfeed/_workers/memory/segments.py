@@ -10,8 +10,6 @@ A segment is a range of such a file whose size is a power of two. It is in one o
 An Allocator hands out segments as arrays. It learns that one is free again when that array is garbage collected.
 """
 
-from __future__ import annotations
-
 import ctypes
 import functools
 import mmap

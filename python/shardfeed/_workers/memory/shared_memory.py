@@ -15,8 +15,6 @@ A packed value is a pair (pickle, loans). If the pickle itself is large, it beco
 The segments lie in memory-mapped files. The base classes map those (_maps), and track the buffers in them (_leases).
 """
 
-from __future__ import annotations
-
 import mmap
 import os
 import pickle

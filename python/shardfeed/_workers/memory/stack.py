@@ -1,7 +1,5 @@
 """Stack the arrays of samples directly into the batch's final memory, which a worker shares with its parent."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Callable, Sequence
 from contextlib import suppress

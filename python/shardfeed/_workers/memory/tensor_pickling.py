@@ -1,7 +1,5 @@
 """Pickle tensors as NumPy arrays, whose memory can be sent out of band with pickle protocol 5."""
 
-from __future__ import annotations
-
 import io
 import pickle
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """The information about a loader that its Pool needs to report worker problems."""
 
-from __future__ import annotations
-
 import operator
 import sys
 import weakref

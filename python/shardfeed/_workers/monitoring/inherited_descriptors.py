@@ -4,8 +4,6 @@ The only evidence is that the file's position moves. The training loop may read 
 compared only from the fork to the first wait for the workers, and then during each wait. This requires Linux's /proc.
 """
 
-from __future__ import annotations
-
 import gc
 import io
 import os

@@ -14,8 +14,6 @@ With skip_bad, files that C libraries have opened are watched too (inherited_des
 would expose a shared offset are then skipped as bad rows.
 """
 
-from __future__ import annotations
-
 import io
 import os
 import stat

@@ -5,8 +5,6 @@ few bytes at a time, so the dumps of two workers would interleave on standard er
 anonymous file of its own, and the training process prints that file's contents.
 """
 
-from __future__ import annotations
-
 import faulthandler
 import os
 import re

@@ -7,8 +7,6 @@ Rows from shardfeed's files contain some special values:
   - A lazy image is decoded only when its pixels are used.
 """
 
-from __future__ import annotations
-
 import copy
 from collections.abc import MutableMapping
 from dataclasses import is_dataclass

@@ -1,7 +1,5 @@
 """Send an exception from the user's code to the training process, with its type, traceback and row."""
 
-from __future__ import annotations
-
 import pickle
 import traceback
 from collections.abc import Iterator

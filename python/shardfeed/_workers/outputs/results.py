@@ -5,8 +5,6 @@ takes a list of rows and returns a list of rows. Each returned row may have the 
 input row that it came from.
 """
 
-from __future__ import annotations
-
 import copy
 import operator
 import re

@@ -1,7 +1,5 @@
 """Send pickled messages and file descriptors over a stream socket."""
 
-from __future__ import annotations
-
 import pickle
 import socket
 from collections.abc import Sequence

@@ -8,8 +8,6 @@ is started together with the first workers, and that starts further workers on r
 restart_workers, it has a template too.
 """
 
-from __future__ import annotations
-
 import multiprocessing
 import select
 import socket

@@ -8,8 +8,6 @@ A thread couldn't do this job. It can't run while the user's code holds the GIL,
 leaving the worker's children behind.
 """
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

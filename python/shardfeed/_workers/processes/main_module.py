@@ -5,8 +5,6 @@ notebook there is nothing to import, so the worker lacks the classes and functio
 with_import_check() detects that.
 """
 
-from __future__ import annotations
-
 import io
 import os
 import pickle

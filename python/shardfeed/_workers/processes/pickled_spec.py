@@ -7,8 +7,6 @@ However, a pickled handle, such as a pipe or a shared tensor, is valid for only 
 in a list outside the pickle, and multiprocessing transfers that list to each worker.
 """
 
-from __future__ import annotations
-
 import importlib
 import io
 import pickle

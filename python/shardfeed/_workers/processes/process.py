@@ -11,8 +11,6 @@ and consists of:
   - the worker's WorkerUsage, or None unless num_workers is "auto".
 """
 
-from __future__ import annotations
-
 import gc
 import multiprocessing.util
 import os

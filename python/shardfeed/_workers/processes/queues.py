@@ -3,8 +3,6 @@
 Each task comes with a ticket, which is its sequence number in the Pool.
 """
 
-from __future__ import annotations
-
 import pickle
 import select
 import socket

@@ -4,8 +4,6 @@ Slurm and systemd signal every process of a job, but the training loop may need 
 checkpoint. Workers are still killed when the training process exits (lifeline.py).
 """
 
-from __future__ import annotations
-
 import signal
 import threading
 from collections.abc import Iterator

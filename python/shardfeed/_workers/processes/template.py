@@ -9,8 +9,6 @@ This file is the template's side. The training process sends its requests throug
 Each request comes with a pipe, through which the template reports on that worker.
 """
 
-from __future__ import annotations
-
 import gc
 import multiprocessing
 import os

@@ -5,8 +5,6 @@ its children, so the training process can't wait for them directly. Instead, the
 pipe when the worker starts or fails to start, and another when the worker exits. It then closes the pipe.
 """
 
-from __future__ import annotations
-
 import multiprocessing
 import os
 import signal

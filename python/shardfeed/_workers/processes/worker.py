@@ -1,7 +1,5 @@
 """The handle through which the training process talks to one worker process, and stops it."""
 
-from __future__ import annotations
-
 import signal
 import socket
 import time

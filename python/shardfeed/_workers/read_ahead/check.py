@@ -4,8 +4,6 @@ A few early rows are read two more times, concurrently, and the results are comp
 No batch waits for the extra reads.
 """
 
-from __future__ import annotations
-
 import io
 import sys
 import zlib

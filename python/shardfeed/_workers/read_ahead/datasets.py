@@ -1,7 +1,5 @@
 """Find the methods marked with @read_ahead in a loader's Dataset, and predict the index that each is called with."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from ..._base.hints import Index, UserDataset

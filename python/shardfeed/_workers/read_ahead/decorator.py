@@ -1,7 +1,5 @@
 """The decorator read_ahead. It marks a method, and passes its calls to a Scheduler, which prefetches the results."""
 
-from __future__ import annotations
-
 import functools
 import inspect
 import threading

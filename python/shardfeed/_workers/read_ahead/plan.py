@@ -10,8 +10,6 @@ There is one exception, for a __getitem__ that calls self.read(int(index)). Supp
  3. The Scheduler remembers this, and converts the method's other indices to int before it starts their Reads.
 """
 
-from __future__ import annotations
-
 import operator
 from collections import defaultdict, deque
 from collections.abc import Hashable

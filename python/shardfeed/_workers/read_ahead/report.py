@@ -1,7 +1,5 @@
 """Collect statistics about the methods marked with @read_ahead, for stats() and for warnings."""
 
-from __future__ import annotations
-
 from collections import Counter
 from dataclasses import dataclass, field
 from typing import Any

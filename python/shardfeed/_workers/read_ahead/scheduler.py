@@ -10,8 +10,6 @@ A method's first call runs in the reader's own thread. If it succeeds without us
 If it turns out not to be thread-safe, it is "disabled", and runs directly from then on.
 """
 
-from __future__ import annotations
-
 import math
 import operator
 import time

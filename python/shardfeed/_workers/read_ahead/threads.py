@@ -3,8 +3,6 @@
 concurrent.futures is unsuitable, because Python joins its threads at exit, so one hung read would block the shutdown.
 """
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress

@@ -1,7 +1,5 @@
 """The interfaces between a worker process and the code that it runs, and the preparation that all workers share."""
 
-from __future__ import annotations
-
 import gc
 import operator
 import sys

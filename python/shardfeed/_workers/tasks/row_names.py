@@ -1,7 +1,5 @@
 """Name rows in messages. For a Subset or ConcatDataset, also name the rows of the underlying Datasets."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 
 from ..._base.hints import Index, UserDataset

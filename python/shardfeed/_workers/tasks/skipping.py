@@ -4,8 +4,6 @@ A worker records the bad rows of each batch in a Skipper, and sends them along w
 checks the limit for all batches together, with record_bad_rows.
 """
 
-from __future__ import annotations
-
 import inspect
 import pickle
 import traceback

@@ -4,8 +4,6 @@ The only argument is a JSON-encoded soakJob (see soak_rank.go). After each step,
 and the CRC-32 of the batch's sample numbers. It resumes from its checkpoint if there is one.
 """
 
-from __future__ import annotations
-
 import json
 import multiprocessing
 import os
