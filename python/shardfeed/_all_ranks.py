@@ -18,6 +18,9 @@ if TYPE_CHECKING:
     from torch.distributed import ProcessGroup
 
     from ._dataloader.loader import DataLoader
+else:  # for inspect.signature and typing.get_type_hints
+    ProcessGroup = Any
+    DataLoader = {Any: Any}
 
 
 class AllRanks:

@@ -94,3 +94,15 @@ def test_annotations_resolve_at_run_time(kind):
     ]
     for function in [*methods, shardfeed.concat, shardfeed.mix, shardfeed.write]:
         assert typing.get_type_hints(function).keys() == function.__annotations__.keys()
+
+
+def test_public_signatures_can_be_inspected():
+    """inspect.signature evaluates annotations, so they must not use names that only type checkers import."""
+    pytest.importorskip("torch")
+    for name in [*shardfeed.__all__, "DataLoader", "StatefulDataLoader"]:
+        public = getattr(shardfeed, name)
+        if inspect.isfunction(public):
+            inspect.signature(public)
+        for member, function in inspect.getmembers_static(public, inspect.isfunction):
+            if function.__module__.startswith("shardfeed") and (member[0] != "_" or member.endswith("__")):
+                inspect.signature(function)
