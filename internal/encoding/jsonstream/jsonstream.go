@@ -1,11 +1,13 @@
-// Package jsonstream reads large JSON documents one value at a time.
+// Package jsonstream reads large JSON documents with a [jsontext.Decoder], and limits the size of each value.
 //
-// The caller keeps only the values that it needs, and can stop at the first invalid one. [encoding/json] would keep
+// The caller keeps only the values that it needs, and can stop at the first invalid one. [json.Unmarshal] would keep
 // the whole document in memory, along with the decoded values, which can be fifty times larger.
 package jsonstream
 
 import (
-	"encoding/json"
+	jsonv1 "encoding/json"
+	"encoding/json/jsontext"
+	"encoding/json/v2"
 	"errors"
 	"fmt"
 	"io"
@@ -16,50 +18,50 @@ import (
 // maxValueBytes is the maximum encoded size of a single value.
 const maxValueBytes = 64 << 10
 
+var (
+	errTruncated = errors.New("malformed JSON: the input is truncated")
+	errTooLong   = fmt.Errorf("malformed JSON: a value exceeds the limit of %d bytes", maxValueBytes)
+)
+
 // Reader reads a single JSON document incrementally.
 type Reader struct {
-	in   input
-	json *json.Decoder
+	in      input
+	decoder *jsontext.Decoder
 }
 
-// input limits how far the decoder reads for the next value. It records why it ran out, because the decoder reports that
-// with different errors in different releases of Go.
-type input struct {
-	io.LimitedReader
-	end error // errTooLong or errTruncated, after the decoder has asked for more than it can get
-}
+// input limits how far the decoder reads for the next value.
+type input struct{ io.LimitedReader }
 
 func (in *input) Read(p []byte) (int, error) {
-	n, err := in.LimitedReader.Read(p)
-	if n > 0 && err == io.EOF {
-		return n, nil // the decoder may need no more
+	if in.N == 0 {
+		return 0, errTooLong
 	}
-	if err == io.EOF && in.N == 0 {
-		in.end = errTooLong
-	} else if err == io.EOF {
-		in.end = errTruncated
-	}
-	return n, err
+	return in.LimitedReader.Read(p)
 }
 
 // New returns a Reader that reads from r.
 func New(r io.Reader) *Reader {
-	s := &Reader{in: input{LimitedReader: io.LimitedReader{R: r}}}
-	s.json = json.NewDecoder(&s.in)
-	s.json.DisallowUnknownFields()
+	s := &Reader{in: input{io.LimitedReader{R: r}}}
+	s.decoder = jsontext.NewDecoder(&s.in, jsonv1.DefaultOptionsV1(), json.RejectUnknownMembers(true))
 	return s
+}
+
+// limitedDecoder returns the decoder, and lets it read another maxValueBytes.
+func (s *Reader) limitedDecoder() *jsontext.Decoder {
+	s.in.N = maxValueBytes
+	return s.decoder
 }
 
 // Object reads an object. It calls member for each name, and member must read the
 // value. Duplicate names are an error.
 func (s *Reader) Object(member func(name string) error) error {
 	seen := map[string]bool{}
-	return s.readItems('{', "object", func() error {
-		t, err := s.token()
+	return s.readItems("object", '{', '}', func() error {
+		t, err := s.limitedDecoder().ReadToken()
 		if err != nil {
-			return err
+			return translateError(err)
 		}
-		name, _ := t.(string)
+		name := t.String()
 		if seen[name] {
 			return fmt.Errorf("malformed JSON: duplicate object key %q", name)
 		}
@@ -69,83 +71,67 @@ func (s *Reader) Object(member func(name string) error) error {
 }
 
 // Array reads an array. It calls element once per element, and each call must consume one value.
-func (s *Reader) Array(element func() error) error { return s.readItems('[', "array", element) }
+func (s *Reader) Array(element func() error) error { return s.readItems("array", '[', ']', element) }
 
-func (s *Reader) readItems(open json.Delim, kind string, next func() error) error {
-	switch t, err := s.token(); {
+func (s *Reader) readItems(container string, begin, end jsontext.Kind, next func() error) error {
+	switch t, err := s.limitedDecoder().ReadToken(); {
 	case err != nil:
-		return err
-	case t != open:
-		return fmt.Errorf("malformed JSON: expected a JSON %s, but got %v", kind, t)
+		return translateError(err)
+	case t.Kind() != begin:
+		return fmt.Errorf("malformed JSON: expected a JSON %s, but got %v", container, t)
 	}
-	for {
-		s.in.N = maxValueBytes
-		hasMore := s.json.More()
-		if s.in.end != nil {
-			return s.in.end
-		}
-		if !hasMore {
-			break
-		}
+	for s.limitedDecoder().PeekKind() != end { // if PeekKind fails, the next read returns its error
 		if err := next(); err != nil {
 			return err
 		}
 	}
-	_, err := s.token() // the closing bracket
-	return err
+	_, err := s.decoder.ReadToken()
+	return translateError(err)
 }
 
 // Value decodes the next value into v. It returns an error if the value exceeds about 64 KiB, or contains unknown
 // fields.
 func (s *Reader) Value(v any) error {
-	s.in.N = maxValueBytes
-	return s.translateError(s.json.Decode(v))
+	text, err := s.limitedDecoder().ReadValue()
+	if err == nil {
+		err = json.Unmarshal(text, v, s.decoder.Options())
+	}
+	return translateError(err)
 }
 
 // Skip skips the next value. It may have any length.
 func (s *Reader) Skip() error {
 	s.in.N = math.MaxInt64
-	return s.translateError(s.json.Decode(&discardedValue{}))
+	return translateError(s.decoder.SkipValue())
 }
-
-type discardedValue struct{}
-
-func (*discardedValue) UnmarshalJSON([]byte) error { return nil }
 
 // End reads the rest of the input, and returns an error unless it is all white space.
 func (s *Reader) End() error {
-	s.in.N = maxValueBytes
-	switch t, err := s.json.Token(); {
-	case err == io.EOF && s.in.end == errTruncated:
+	switch t, err := s.limitedDecoder().ReadToken(); {
+	case err == io.EOF:
 		return nil
 	case err != nil:
-		return s.translateError(err)
+		return translateError(err)
 	default:
 		return fmt.Errorf("malformed JSON: unexpected %v after the top-level value", t)
 	}
 }
 
-func (s *Reader) token() (json.Token, error) {
-	s.in.N = maxValueBytes
-	t, err := s.json.Token()
-	return t, s.translateError(err)
-}
-
-var (
-	errTruncated = errors.New("malformed JSON: the input is truncated")
-	errTooLong   = fmt.Errorf("malformed JSON: a value exceeds the limit of %d bytes", maxValueBytes)
-)
-
-// translateError converts a json.Decoder error into a clearer one. It returns nil and file errors unchanged.
-func (s *Reader) translateError(err error) error {
-	_, isFileError := errors.AsType[*fs.PathError](err)
+// translateError converts the decoder's error into a clearer one. It returns nil and file errors unchanged.
+func translateError(err error) error {
+	if fileError, ok := errors.AsType[*fs.PathError](err); ok {
+		return fileError
+	}
 	switch {
-	case err == nil || isFileError:
-		return err
-	case s.in.end != nil:
-		return s.in.end
-	case errors.Is(err, io.ErrUnexpectedEOF): // from the underlying reader, such as a decompressor
+	case err == nil:
+		return nil
+	case errors.Is(err, errTooLong):
+		return errTooLong
+	case err == io.EOF || errors.Is(err, io.ErrUnexpectedEOF):
 		return errTruncated
+	}
+	if syntaxError, ok := errors.AsType[*jsontext.SyntacticError](err); ok {
+		err = syntaxError.Err
 	}
 	return fmt.Errorf("malformed JSON: %w", err)
 }

@@ -42,7 +42,7 @@ func TestReadObject(t *testing.T) {
 		{`{"a": 1}{}`, `malformed JSON: unexpected { after the top-level value`},
 		{`{"a": 1, "\u0061": 2}`, `duplicate object key "a"`},
 		{`[]`, `expected a JSON object, but got [`},
-		{`null`, `expected a JSON object, but got <nil>`},
+		{`null`, `expected a JSON object, but got null`},
 		{`{"a": ` + strings.Repeat("[", 20_000), `exceeded max depth`},
 		{`{"a": "` + long + `"}`, `a value exceeds the limit of 65536 bytes`},
 		{`{"` + long + `": 1}`, `a value exceeds the limit of 65536 bytes`},

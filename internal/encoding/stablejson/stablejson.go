@@ -14,7 +14,6 @@ import (
 	"reflect"
 	"slices"
 	"strings"
-	"sync"
 	"unicode/utf8"
 
 	"github.com/shardfeed/shardfeed/internal/base/lazy"
@@ -24,12 +23,6 @@ const (
 	replacement = "\ufffd"
 	escape      = `\ufffd`
 )
-
-// standardSpelling returns what encoding/json writes for an invalid byte, which is either replacement or escape.
-var standardSpelling = sync.OnceValue(func() string {
-	text, _ := json.Marshal("\xff")
-	return strings.Trim(string(text), `"`)
-})
 
 // Marshal is like json.Marshal, but always writes invalid UTF-8 as the escape \ufffd.
 func Marshal(v any) ([]byte, error) {
@@ -54,7 +47,7 @@ var stringLiteral = lazy.Regexp(`"(?:[^"\\]|\\.)*"`)
 // EscapeInvalid returns text, which encoding/json wrote for v, with the escape \ufffd wherever a string in v has
 // invalid UTF-8. It does not modify text.
 func EscapeInvalid(text []byte, v any) []byte {
-	if standardSpelling() == escape || !bytes.Contains(text, []byte(replacement)) {
+	if !bytes.Contains(text, []byte(replacement)) {
 		return text
 	}
 	// Different strings can decode to the same text. They are listed in the order of their literals.
@@ -98,7 +91,7 @@ func escapeLiteral(literal []byte, original string) []byte {
 
 // ReplacesInvalid reports whether encoding/json replaced invalid UTF-8 when it wrote text for v.
 func ReplacesInvalid(text []byte, v any) bool {
-	if !bytes.Contains(text, []byte(standardSpelling())) {
+	if !bytes.Contains(text, []byte(replacement)) {
 		return false
 	}
 	c := contentsOf(v)
@@ -109,9 +102,8 @@ func ReplacesInvalid(text []byte, v any) bool {
 // marshalerReplacesInvalid reports whether v's MarshalJSON method wrote U+FFFD for invalid UTF-8. The strings that the
 // method encodes can't be inspected, so it checks whether such an output decodes to v again.
 func marshalerReplacesInvalid(v reflect.Value) bool {
-	text, _ := json.Marshal(methodsOf(v))                           // it has succeeded before
-	withoutBackslashes := bytes.ReplaceAll(text, []byte(`\\`), nil) // \\ufffd is only a backslash followed by letters
-	if !bytes.Contains(withoutBackslashes, []byte(standardSpelling())) {
+	text, _ := json.Marshal(methodsOf(v)) // it has succeeded before
+	if !bytes.Contains(text, []byte(replacement)) {
 		return false
 	}
 	decoded := reflect.New(v.Type())
