@@ -74,11 +74,6 @@ With --against, the exit status is 1 if a result is significantly worse than in
 earlier runs. A possible regression is measured up to five more times, in new
 processes. To detect changes below 40%, append three or more runs to the file.
 
-Some benchmarks run only if you select them with --measure (see --list).
-"remote" counts how much the ranks download from a local server. "soak" checks
-that memory use, the number of open files and the cache do not grow during 30
-minutes of training, or for the duration set by --time.
-
 With --recipes, bench compares shardfeed with other loaders in complete Python
 programs, and prints Markdown tables. Install the other loaders first by running
 bench/peers/setup in a clone of shardfeed. In this mode, --list, --clean,
@@ -91,7 +86,6 @@ shardfeed, psutil, torchvision and a CUDA build of PyTorch.`,
   shardfeed bench --overview --plot pictures
   shardfeed bench --list
   shardfeed bench --workload image --measure load
-  shardfeed bench --measure remote --order streaming
   shardfeed bench --json >today.jsonl
   shardfeed bench --against today.jsonl --plot pictures
   shardfeed bench --draw today.jsonl --plot pictures
@@ -110,11 +104,9 @@ shardfeed, psutil, torchvision and a CUDA build of PyTorch.`,
 	f.StringSliceVar(&o.Workloads, "workload", nil, "only measure these workloads (see --list)")
 	f.StringSliceVar(&o.Measures, "measure", nil, "only run these benchmarks (see --list); load selects all that start with load/")
 	f.DurationVar(&o.Time, "time", 600*time.Millisecond, "how long to measure each value")
-	f.BoolVar(&o.Long, "long", false, "run the scale and reshuffle benchmarks with larger sizes too, which takes several minutes")
+	f.BoolVar(&o.Long, "long", false, "run the reshuffle and order benchmarks with larger sizes too, which takes several minutes")
 	f.Uint64Var(&o.Seed, "seed", 1, "random seed for the generated data and the sampling order")
 	cli.OutputVar(f, &o.Dir, "dir", "directory for the data (default shardfeed/bench in the user's cache directory)")
-	f.StringVar(&o.Soak.Python, "python", "python3", "Python interpreter for the soak benchmark, or for --recipes in place of the one from "+
-		"bench/peers/setup; it must have shardfeed installed")
 	addPeersFlag(f, &o.Config)
 	f.BoolVar(&o.overview, "overview", false, "compare each of the five stages with other libraries, in one table")
 	o.recipes.addFlags(f)
@@ -137,7 +129,7 @@ shardfeed, psutil, torchvision and a CUDA build of PyTorch.`,
 // run validates the flags and runs the bench command in the selected mode.
 func (o *options) run(cmd *cobra.Command) error {
 	f := cmd.Flags()
-	if err := cmp.Or(o.data.validate(f), o.recipes.validate(f), o.applyRemoteAndSoakFlags(f), o.applyOverviewFlag(f)); err != nil {
+	if err := cmp.Or(o.data.validate(f), o.recipes.validate(f), o.applyOverviewFlag(f)); err != nil {
 		return cli.Usage(err)
 	}
 	if o.rerunTarget != "" {

@@ -44,8 +44,7 @@ func (d *dataOptions) addFlags(cmd *cobra.Command) {
 	f.IntVar(&d.cfg.Prefetch, "prefetch", 0, "number of batches to prefetch in the first setting tested (0 means two per "+
 		"worker, or up to 32 small batches)")
 	f.StringVar(&d.cfg.Order, "order", "shuffled", "sampling order: shuffled (or keyed), interleaved (or lanes), "+
-		"streaming:auto, streaming, torch or sequential; "+
-		"also applies to the remote and soak benchmarks, which default to streaming:auto")
+		"streaming:auto, streaming, torch or sequential")
 	f.IntVar(&d.lanes, "lanes", 0, input.LanesUsage)
 	f.IntVar(&d.cfg.Images.Height, "image-size", 0, "resize images to this height and width (default: no resizing)")
 	cli.OneOfVar(f, &d.cfg.Images.Crop, "image-crop", "with --image-size, how to crop images", []string{"center", "random", "whole", "none"})
@@ -64,9 +63,6 @@ func (d *dataOptions) validate(f *pflag.FlagSet) (err error) {
 	f.Visit(func(flag *pflag.Flag) {
 		isDataFlag := d.flags.Lookup(flag.Name) != nil
 		isCommonFlag := slices.Contains([]string{"time", "seed", "json", "plot", "against", "again"}, flag.Name)
-		if flag.Name == "order" && !isDataMode {
-			return // checked by applyRemoteAndSoakFlags
-		}
 		if isDataFlag && !isDataMode {
 			err = fmt.Errorf("--%s requires --data", flag.Name)
 		}

@@ -29,9 +29,6 @@ func drawResults(dir string, results []suite.Result) (err error) {
 		{"loaders", 3, 400, loaderPanels, func(r suite.Result) bool { return r.Measure == "load/loader" && isPeerComparison(r) }},
 		{"training", 2, 440, barPanels, func(r suite.Result) bool { return strings.HasPrefix(r.Measure, "ddp") || r.Measure == "resnet18" }},
 		{"allreduce", 1, 640, linePanels, func(r suite.Result) bool { return r.Measure == "allreduce" }},
-		{"scale", 4, 360, linePanels, func(r suite.Result) bool {
-			return strings.HasPrefix(r.Measure, "scale/") && r.Measure != "scale/cold" && !strings.HasPrefix(r.Unit, "growth")
-		}},
 	} {
 		selected := slices.DeleteFunc(slices.Clone(results), func(r suite.Result) bool { return !p.of(r) })
 		if len(selected) == 0 {
@@ -150,7 +147,7 @@ func linePanels(results []suite.Result) (panels []chart.Panel) {
 			s := parseSizedWorkload(r)
 			p.X.Label, p.Y.Label = s.unit, r.Unit
 			add(s.kind, s.Tick, r.Value)
-			if against, _, _ := strings.Cut(r.Against, ", "); against != "" && against != "the smallest" {
+			if against, _, _ := strings.Cut(r.Against, ", "); against != "" {
 				add(against, s.Tick, r.AgainstValue)
 			}
 		}

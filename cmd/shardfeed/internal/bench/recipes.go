@@ -39,12 +39,14 @@ func (r *recipeOptions) addFlags(f *pflag.FlagSet) {
 	f.IntVar(&r.rounds, "rounds", 5, "number of times to run each recipe, alternating between the loaders")
 	cli.OutputVar(f, &r.results, "results", "JSON file in which to collect recipe results (default results.json in the "+
 		"recipe data directory)")
+	f.StringVar(&r.python, "python", "", "Python interpreter for --recipes in place of the one from bench/peers/setup; "+
+		"it must have shardfeed installed")
 	f.BoolVar(&r.tiny, "tiny", false, "run the recipes on tiny datasets to test the setup")
 }
 
 // validate returns an error if --rounds is invalid, or if a flag would have no effect in the selected mode.
 func (r *recipeOptions) validate(f *pflag.FlagSet) error {
-	unused, format := []string{"rounds", "results", "tiny"}, "--%s requires --recipes"
+	unused, format := []string{"rounds", "results", "tiny", "python"}, "--%s requires --recipes"
 	if f.Changed("recipes") {
 		unused = []string{"workload", "measure", "long", "seed", "peers", "against"}
 		format = "--%s cannot be combined with --recipes"
@@ -66,9 +68,6 @@ func (o *options) runRecipes(ctx context.Context, f *pflag.FlagSet) (err error) 
 	}
 	if !f.Changed("time") {
 		o.Time = time.Second
-	}
-	if f.Changed("python") {
-		o.recipes.python = o.Soak.Python
 	}
 	if o.Dir == "" {
 		if o.Dir, err = workload.Dir(); err != nil {

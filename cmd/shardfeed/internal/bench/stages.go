@@ -22,7 +22,6 @@ func (o *options) runStages(ctx context.Context) error {
 		return err
 	}
 	o.Program = []string{self, "bench", "--rank"}
-	o.Soak.Command = self
 	configs, printTable := []suite.Config{o.Config}, printResults
 	if o.overview {
 		configs, printTable = overviewConfigs(o.Config), printOverview
@@ -144,17 +143,8 @@ func printResults(w io.Writer, results []suite.Result) error {
 			fmt.Fprintln(out, measure)
 		}
 		name, _, _ := strings.Cut(r.Workload, "(") // omit the parameters of a sampling order
-		if unit, ok := strings.CutPrefix(r.Unit, "growth of "); ok {
-			fmt.Fprintf(out, "  %s\t%s^%.2f\n", name, strings.Replace(unit, " with ", " ~ ", 1), r.Value)
-			continue
-		}
 		fmt.Fprintf(out, "  %s\t%s %s", name, chart.FormatNumber(r.Value), r.Unit)
-		if r.Against == suite.Target {
-			fmt.Fprintf(out, "\tneeded: at most %s", chart.FormatNumber(r.AgainstValue))
-			if r.Value > r.AgainstValue {
-				fmt.Fprint(out, "\tmissed")
-			}
-		} else if hasPrintableRatio(r) {
+		if hasPrintableRatio(r) {
 			fmt.Fprintf(out, "\t%s × %s\t±%.0f %%", chart.FormatNumber(r.Ratio), r.Against, 100*r.Spread)
 		} else if r.Against != "" {
 			fmt.Fprintf(out, "\tagainst %s", formatQuantity(r.AgainstValue, r.Unit))

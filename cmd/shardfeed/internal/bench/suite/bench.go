@@ -19,7 +19,7 @@ import (
 type Config struct {
 	// Workloads and Measures select what to run, by the names that List returns.
 	// nil selects everything except the measures that List marks "only if named".
-	// The name "scale" selects all measures that start with "scale/". If Workloads
+	// The name "load" selects all measures that start with "load/". If Workloads
 	// is set, measures that use no workload run only if they are listed in Measures.
 	Workloads, Measures []string
 	// Time is the approximate duration of each comparison. 0 means 600 ms.
@@ -41,15 +41,14 @@ type Config struct {
 	Program []string
 	// Peers selects other systems as baselines. nil means none.
 	Peers *Peers
-	// Order is the sampling order for the "remote/" and "soak" measures. "" means "streaming:auto".
-	Order string
-	// Soak configures the "soak" measure.
-	Soak Soak
-	// Growth configures the "growth" measure.
-	Growth Growth
 	// Progress is called before each measure on each workload. nil means no
 	// progress reports.
 	Progress func(done, total int)
+}
+
+// limitSizes removes the elements of sizes that exceed limit, unless c.Long is set, and returns the modified slice.
+func (c Config) limitSizes(limit int, sizes []int) []int {
+	return slices.DeleteFunc(sizes, func(n int) bool { return n > limit && !c.Long })
 }
 
 type measure struct {
@@ -78,17 +77,11 @@ var measures = []measure{
 	{"load/loader", "like load/gather, but using the loader's workers", everyWorkload, measureLoad("load/loader", loaderOp)},
 	{"load/device", "like load/loader, but also copying the batches to a simulated device", everyWorkload, measureLoad("load/device", deviceOp)},
 	{"wait", "the fraction of time that a device waits for data when a training step is slower than loading", everyWorkload, withPipeline(measureWait)},
-	{"start/open", "the time to open the shards and get the first batch", everyWorkload, measureOpen},
-	{"start/launch", "like start/open, but for two processes, including the time to launch them", "mnist", measureLaunch},
 	{"ddp", "training an MLP (784-512-10) on 1 and 2 ranks, compared with training on one fixed batch", "mnist", measureDDP},
 	{"loop", "the loader's overhead per batch, with a no-op fetch function", noWorkload, measureLoop},
 	{"order/epoch", "the time to the first sample of a new epoch, for a dataset of a million samples", noWorkload, measureEpoch},
 	{"order/index", "the time to compute each sample's index, over whole epochs", noWorkload, measureIndex},
 	{"allreduce", "a float32 all-reduce on two ranks, run as goroutines and as processes, compared with memcpy", noWorkload, measureAllReduce},
-	{"scale/order", "order/epoch and order/index, for a thousand to a billion samples", noWorkload, measureScaleOrder},
-	{"scale/shards", "opening and gathering the same rows, in one file or in many", "mnist", measureScaleShards},
-	{"scale/ranks", "loading and all-reduce on 1 to 16 ranks", "mnist", measureScaleRanks},
-	{"scale/cold", "reading an epoch with a cold page cache, compared with reading the files sequentially", "image", measureScaleCold},
 }
 
 // largeMeasures are the expensive benchmarks, which run only if they are listed in Config.Measures.
@@ -98,49 +91,6 @@ var largeMeasures = []measure{
 	{"reshuffle/memory", "the memory that one of 8 ranks needs for the indices of an epoch (only if named, or with --peers)", noWorkload, reshuffleMemory.run},
 	{"reshuffle/batches", "like reshuffle/epoch, but in batches of 256 (only if named, or with --peers)", noWorkload, reshuffleBatches.run},
 	{"resnet18", "training ResNet-18 on one thread (only if named, or with --peers)", noWorkload, measureResNet},
-	{"shares", "the fraction of 1,024 indexed 2 MB shards that each of 6 to 256 machines downloads (only if named)", noWorkload, measureShares},
-	{
-		name: "many-shards",
-		description: "the time to the first batch on one of 1,000 ranks, " +
-			"for 100,000 indexed shards with 10 billion rows (only if named)",
-		workload: noWorkload,
-		run:      measureManyShards,
-	},
-	{
-		name: "remote/start",
-		description: "the bytes that one of 8 ranks downloads before its first batch of 256 rows, " +
-			"from 1,024 shards of 128 MiB (only if named)",
-		workload: noWorkload,
-		run:      measureRemoteStart,
-	},
-	{
-		name: "remote/epoch",
-		description: "the fraction of 1,024 shards of 2 MiB that one machine downloads per epoch, " +
-			"with batches of 256 rows (only if named)",
-		workload: noWorkload,
-		run:      measureRemoteEpoch,
-	},
-	{
-		name: "remote/sources",
-		description: "time to the first batch, idle CPU usage and downloads " +
-			"for 8 processes that mix 100 sources (only if named)",
-		workload: noWorkload,
-		run:      measureRemoteSources,
-	},
-	{
-		name: "soak",
-		description: "memory, file descriptor and cache usage over 30 minutes of training with validation, forks and kills; " +
-			"requires the Python package (only if named)",
-		workload: noWorkload,
-		run:      measureSoak,
-	},
-	{
-		name: "growth",
-		description: "the cost of ten times as many rows, columns, keys or files in JSON Lines, CSV and Parquet; " +
-			"requires python3 with pyarrow (only if named)",
-		workload: noWorkload,
-		run:      measureGrowth,
-	},
 }
 
 // Entry is the name and description of a workload, a measure or a baseline system, as returned by
@@ -196,20 +146,13 @@ func (c Config) Run(ctx context.Context) iter.Seq2[Result, error] {
 					return
 				}
 			}
-			var curves scalingCurves
 			err := j.measure.run(ctx, c, data, func(comp comparison) error {
 				r, err := comp.run(ctx, c.Time)
 				if err == nil && !yield(r, nil) {
 					err = errStopped
 				}
-				curves.add(comp, r)
 				return err
 			})
-			for _, growth := range curves.results() {
-				if err == nil && !yield(growth, nil) {
-					err = errStopped
-				}
-			}
 			if errors.Is(err, errStopped) {
 				return
 			}

@@ -2,23 +2,31 @@ package suite
 
 import (
 	"flag"
+	"os"
 	"strings"
 	"testing"
 
 	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/bench/workload"
 )
 
-// Benchmark runs the measurements of "shardfeed bench" as Go benchmarks, for profiling and for benchstat.
+var longSizes = flag.Bool("long-sizes", false, "run the scale benchmarks with larger sizes too, which takes several minutes")
+
+// Benchmark runs the measurements of "shardfeed bench" as Go benchmarks, for profiling and for benchstat. It also runs
+// startMeasures and scaleMeasures, which the command doesn't have.
+//
 // Sub-benchmarks are named WORKLOAD/MEASURE/CASE/SYSTEM, where SYSTEM is shardfeed or a baseline such as memcpy. The
 // generated data is kept for later runs, and shared with "shardfeed bench".
 func Benchmark(b *testing.B) {
-	c := Config{Seed: 1}
+	c := Config{Seed: 1, Long: *longSizes}
 	var err error
 	if flag.Lookup("test.benchtime").Value.String() == "1x" { // only check that everything runs
 		shrinkBenchmarkSizes()
 		c.Rows, c.Dir = 100, b.TempDir()
-	} else if c.Dir, err = workload.Dir(); err != nil {
-		b.Fatal(err)
+	} else {
+		c.Program = os.Args[:1]
+		if c.Dir, err = workload.Dir(); err != nil {
+			b.Fatal(err)
+		}
 	}
 	work, err := c.plan()
 	if err != nil {

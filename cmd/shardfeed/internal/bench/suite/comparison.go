@@ -2,10 +2,8 @@ package suite
 
 import (
 	"context"
-	"fmt"
 	"math"
 	"runtime"
-	"strings"
 	"time"
 
 	"github.com/shardfeed/shardfeed/internal/measuring"
@@ -17,23 +15,6 @@ type comparison struct {
 	metric                          metric
 	subject, baseline               op  // the measured operation and its baseline, which may be nil
 	minReps                         int // minimum number of repetitions per round
-
-	// If the comparison is part of a scaling series, size and sizeUnit specify its problem size, such as 10 "shards".
-	size     int
-	sizeUnit string
-
-	result *Result // a precomputed result; if set, all other fields are ignored
-}
-
-// reportResults passes already measured results to compare, which reports them without running anything. It stops at
-// the first error.
-func reportResults(compare func(comparison) error, results ...Result) error {
-	for _, r := range results {
-		if err := compare(comparison{result: &r}); err != nil {
-			return err
-		}
-	}
-	return nil
 }
 
 // An op runs a benchmarked operation n times and returns the total cost, which may exclude setup and cleanup.
@@ -122,17 +103,6 @@ const minWindowsTimeSlice = 100 * time.Millisecond
 //
 // Without a baseline, Ratio is 0, and Spread describes the variability of the measured value.
 func (c comparison) run(ctx context.Context, budget time.Duration) (Result, error) {
-	if c.result != nil {
-		c.result.computeRatio()
-		return *c.result, nil
-	}
-	switch c.size {
-	case 0:
-	case 1:
-		c.workload += ", 1 " + strings.TrimSuffix(c.sizeUnit, "s")
-	default:
-		c.workload += fmt.Sprintf(", %d %s", c.size, c.sizeUnit)
-	}
 	r := Result{Workload: c.workload, Measure: c.measure, Unit: c.metric.unit, Against: c.baselineName}
 	ops := []op{c.subject}
 	if c.baseline != nil {

@@ -61,19 +61,6 @@ func TestMedianAndSpread(t *testing.T) {
 	}
 }
 
-func TestFitExponent(t *testing.T) {
-	sizes := []float64{10, 100, 1000}
-	for _, b := range []float64{0, 1, -0.5, 2} {
-		var values []float64
-		for _, s := range sizes {
-			values = append(values, 7*math.Pow(s, b))
-		}
-		if got := fitExponent(sizes, values); math.Abs(got-b) > 1e-9 {
-			t.Errorf("exponent of 7·size^%v is %v", b, got)
-		}
-	}
-}
-
 // If a rank fails, its error is returned both by the running operation and by the call that stops the ranks.
 func TestRankErrorIsPropagated(t *testing.T) {
 	broken := errors.New("broken")

@@ -22,8 +22,8 @@
 //
 // # Running
 //
-// The command shardfeed bench prints the results. The same measurements are
-// available as Go benchmarks:
+// The command shardfeed bench prints the results. The same measurements are available as Go benchmarks, together with
+// start/ and scale/, which only shardfeed's developers need:
 //
 //	go test -run '^$' -bench . ./cmd/shardfeed/internal/bench/suite
 //
@@ -33,11 +33,5 @@ package suite
 // comparison.go alternates an operation with its baseline. peer.go runs the peers, which are the third-party Python
 // systems that serve as baselines.
 //
-// # Subprocesses and remote data
-//
-// Benchmarks of startup time, memory usage and multiple ranks need fresh processes. They start Config.Program, which
-// must call [Rank], and pass it a task in an environment variable (rank.go). child.go starts and stops these
-// processes, and process_tree.go reads their resource usage, including that of their descendants, from /proc.
-//
-// Benchmarks of remote data read from a loopback HTTP server, and count the bytes that it sends (shares_store.go).
-// The server keeps one file in memory, and serves it as any number of distinct shards.
+// Benchmarks of multiple ranks need fresh processes. They start Config.Program, and pass it a task in an environment
+// variable (rank.go).

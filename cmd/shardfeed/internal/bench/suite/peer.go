@@ -9,13 +9,10 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"os"
-	"path/filepath"
 	"syscall"
 	"time"
 
-	_ "github.com/shardfeed/shardfeed/bench" // sets measuring.PeerScripts
-	"github.com/shardfeed/shardfeed/internal/measuring"
+	"github.com/shardfeed/shardfeed/internal/measuring/child"
 )
 
 // peerGracePeriod is how long to wait for a baseline subprocess to exit after its stdin is closed, and again after
@@ -25,10 +22,9 @@ const peerGracePeriod = 5 * time.Second
 // A peer is a Python subprocess that runs a baseline system, such as PyTorch. It uses the line-based protocol
 // described in bench/peers/run.py.
 type peer struct {
-	peerResponse        // the initial response, which identifies the system and its setting
-	dir          string // temporary directory containing the Python scripts
+	peerResponse // the initial response, which identifies the system and its setting
 	timeout      time.Duration
-	process      *child
+	process      *child.Process
 	output       *io.PipeReader
 	lines        *bufio.Reader // buffers output, the process's stdout
 	stderr       tailBuffer    // safe to read only after the process has exited
@@ -54,8 +50,7 @@ func (e peerError) Unwrap() error { return e.error }
 // The caller must close the returned peer. All errors are of type peerError.
 func (c *Peers) start(ctx context.Context, benchmark, name string, args ...string) (*peer, error) {
 	p := &peer{timeout: cmp.Or(c.Patience, 5*time.Minute)}
-	if err := p.start(ctx, c.Python, append([]string{benchmark, name}, args...)); err != nil {
-		os.RemoveAll(p.dir)
+	if err := p.start(ctx, append([]string{c.Python, c.Script, benchmark, name}, args...)); err != nil {
 		return nil, peerError{err}
 	}
 	var err error
@@ -67,28 +62,22 @@ func (c *Peers) start(ctx context.Context, benchmark, name string, args ...strin
 	return p, nil
 }
 
-func (p *peer) start(ctx context.Context, python string, args []string) (err error) {
-	if p.dir, err = os.MkdirTemp("", "shardfeed-peer-"); err != nil {
-		return err
-	}
-	if err := os.CopyFS(p.dir, measuring.PeerScripts); err != nil {
-		return err
-	}
+func (p *peer) start(ctx context.Context, args []string) error {
 	output, stdout := io.Pipe()
 	p.output = output
 	p.lines = bufio.NewReader(output)
-	p.process = &child{
-		args:       append([]string{python, filepath.Join(p.dir, "peers", "run.py")}, args...),
-		stdout:     stdout,
-		stderr:     &p.stderr,
-		stopSignal: syscall.SIGTERM, // lets mpirun terminate its ranks
-		waitDelay:  peerGracePeriod,
+	p.process = &child.Process{
+		Args:       args,
+		Stdout:     stdout,
+		Stderr:     &p.stderr,
+		StopSignal: syscall.SIGTERM, // lets mpirun terminate its ranks
+		WaitDelay:  peerGracePeriod,
 	}
-	if err := p.process.start(ctx); err != nil {
+	if err := p.process.Start(ctx); err != nil {
 		return err
 	}
 	go func() {
-		<-p.process.done
+		<-p.process.Done
 		stdout.Close()
 	}()
 	return nil
@@ -97,19 +86,17 @@ func (p *peer) start(ctx context.Context, python string, args []string) (err err
 // stop sends SIGTERM to the process and waits for it to exit.
 func (p *peer) stop() {
 	p.output.Close() // so that unread output doesn't block the process
-	p.process.stop()
+	p.process.Stop()
 }
 
-// close asks the process to exit, terminates it if it is still running after a grace period, and removes its
-// temporary directory.
+// close asks the process to exit, and terminates it if it is still running after a grace period.
 func (p *peer) close() {
-	p.process.stdin.Close() // the process exits on EOF
+	p.process.Stdin.Close() // the process exits on EOF
 	select {
-	case <-p.process.done:
+	case <-p.process.Done:
 	case <-time.After(peerGracePeriod):
 	}
 	p.stop()
-	os.RemoveAll(p.dir)
 }
 
 // readResponse reads the next response from the subprocess. If the response is invalid or does not arrive within
@@ -121,7 +108,7 @@ func (p *peer) readResponse() (resp peerResponse, err error) {
 		return resp, fmt.Errorf("the benchmark subprocess did not respond within %v", p.timeout)
 	}
 	if err == io.EOF {
-		status := p.process.wait()
+		status := p.process.Wait()
 		return resp, fmt.Errorf("the benchmark subprocess exited (%v); last line of stderr: %q", status, p.stderr.lastLine())
 	}
 	parseErr := json.Unmarshal(line, &resp)
@@ -154,9 +141,9 @@ func (t *tailBuffer) lastLine() []byte {
 
 // op asks the subprocess to run its benchmark n times, and returns the time that the subprocess reports.
 func (p *peer) op(n int) (cost, error) {
-	if _, err := fmt.Fprintln(p.process.stdin, n); err != nil {
+	if _, err := fmt.Fprintln(p.process.Stdin, n); err != nil {
 		p.stop()
-		return cost{}, peerError{fmt.Errorf("the benchmark subprocess exited (%v)", p.process.wait())}
+		return cost{}, peerError{fmt.Errorf("the benchmark subprocess exited (%v)", p.process.Wait())}
 	}
 	resp, err := p.readResponse()
 	if err != nil {

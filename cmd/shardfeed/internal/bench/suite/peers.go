@@ -1,6 +1,7 @@
 package suite
 
 import (
+	"cmp"
 	"context"
 	"encoding/binary"
 	"errors"
@@ -53,13 +54,14 @@ func Systems() []Entry {
 type Peers struct {
 	Names    []string      // names returned by Systems; nil means all
 	Python   string        // interpreter with the systems installed; "" means the one from bench/peers/setup
+	Script   string        // path of bench/peers/run.py; "" means the one in the clone in which bench/peers/setup ran
 	Patience time.Duration // timeout for each response from a system; 0 means 5 minutes
 	// LeftOut, if not nil, is called with the reason whenever a comparison is
 	// skipped. The remaining comparisons still run.
 	LeftOut func(what string, why error)
 }
 
-// prepare fills in the default for p.Python, and checks that the interpreter exists and that p.Names contains only
+// prepare fills in the defaults for p.Python and p.Script, and checks that both exist and that p.Names contains only
 // known systems.
 func (p *Peers) prepare() error {
 	if p.Python == "" {
@@ -72,8 +74,12 @@ func (p *Peers) prepare() error {
 		}
 		p.Python = filepath.Join(cache, "shardfeed", "peers", "bin", "python")
 	}
-	if _, err := os.Stat(p.Python); err != nil {
-		return fmt.Errorf("bench: the baseline systems are not installed: %w; run bench/peers/setup in a clone of shardfeed", err)
+	venv := filepath.Dir(filepath.Dir(p.Python))
+	p.Script = cmp.Or(p.Script, filepath.Join(venv, "clone", "bench", "peers", "run.py"))
+	for _, file := range []string{p.Python, p.Script} {
+		if _, err := os.Stat(file); err != nil {
+			return fmt.Errorf("bench: the baseline systems are not installed: %w; run bench/peers/setup in a clone of shardfeed", err)
+		}
 	}
 	for _, name := range p.Names {
 		if known := Systems(); !slices.ContainsFunc(known, func(e Entry) bool { return e.Name == name }) {

@@ -103,7 +103,7 @@ func compareWithFakePeer(ctx context.Context, t *testing.T, fault string, timeou
 	c := Config{
 		Workloads: []string{"mnist"}, Measures: []string{"load"}, Dir: t.TempDir(), Rows: 300, Time: time.Millisecond,
 		Peers: &Peers{
-			Names: []string{"torch"}, Python: os.Args[0], Patience: timeout,
+			Names: []string{"torch"}, Python: os.Args[0], Script: os.Args[0], Patience: timeout,
 			LeftOut: func(what string, why error) { reasons = append(reasons, what+": "+why.Error()) },
 		},
 	}
@@ -172,7 +172,8 @@ func TestCancellationInterruptsPeer(t *testing.T) {
 func TestValidateRejectsMissingPythonOrUnknownPeer(t *testing.T) {
 	for want, peers := range map[string]*Peers{
 		"run bench/peers/setup":                {Python: t.TempDir() + "/python"},
-		`unknown baseline system "tensorflow"`: {Python: os.Args[0], Names: []string{"tensorflow"}},
+		"run.py":                               {Python: os.Args[0]},
+		`unknown baseline system "tensorflow"`: {Python: os.Args[0], Script: os.Args[0], Names: []string{"tensorflow"}},
 	} {
 		if err := (Config{Peers: peers}).Validate(); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("Validate returned error %v, want one containing %q", err, want)

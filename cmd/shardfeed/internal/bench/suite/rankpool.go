@@ -65,14 +65,14 @@ func (p *rankPool) runProcesses(ctx context.Context, program []string, t task) e
 	defer os.RemoveAll(dir)
 	t.File = filepath.Join(dir, "ranks")
 	other := t.newChild(program)
-	if err := other.start(ctx); err != nil {
+	if err := other.Start(ctx); err != nil {
 		return err
 	}
 	err = joinPair(ctx, t.File, 0, func(ctx context.Context, g *local.Group) error { return p.serve(ctx, g, t.prepareRank) })
 	if err != nil {
-		other.stop()
+		other.Stop()
 	}
-	return errors.Join(err, other.wait())
+	return errors.Join(err, other.Wait())
 }
 
 // joinPair joins a two-rank group through the given rendezvous file, calls f, and closes the group.

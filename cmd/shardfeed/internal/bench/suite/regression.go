@@ -2,7 +2,6 @@ package suite
 
 import (
 	"slices"
-	"strings"
 
 	"github.com/shardfeed/shardfeed/internal/measuring"
 )
@@ -16,12 +15,12 @@ type Change struct {
 }
 
 // Worse returns the results that have regressed from before to after by more than the measurement noise.
-// compared is the number of results present in both, excluding growth rates.
+// compared is the number of results present in both.
 //
 // To rule out a slower machine, a regression requires that both the value and its ratio to the baseline
 // are worse. However, a baseline that runs shardfeed's own code can slow down together with the value.
 // For such results, and for speeds without a baseline, Worse also estimates the machine's speed from the
-// other baselines, such as memcpy. A value below a tenth of its target never counts as a regression.
+// other baselines, such as memcpy.
 //
 // before and after may each contain the same result from several runs. In that case, the best run in after
 // is ignored, because a shared machine is occasionally faster than usual. Every remaining run must be worse
@@ -34,7 +33,7 @@ func Worse(before, after []Result) (worse []Change, compared int) {
 	for _, r := range after {
 		oldRuns, newRuns := earlier[resultKey(r)], later[resultKey(r)]
 		delete(later, resultKey(r))
-		if oldRuns == nil || newRuns == nil || strings.HasPrefix(r.Unit, "growth") {
+		if oldRuns == nil || newRuns == nil {
 			continue
 		}
 		compared++
@@ -87,9 +86,6 @@ func mostFavorableChange(before, after []Result, machineFactor float64) (best Ch
 // changeFactor returns the performance of after relative to before, where values below 1 indicate a regression.
 // machineFactor is the relative speed of the machine, as returned by machineSpeedup.
 func changeFactor(before, after Result, machineFactor float64) float64 {
-	if after.Against == Target && after.Value < after.AgainstValue/10 {
-		return 1 // too small to compare; idle ranks, for example, use a few CPU ticks or none
-	}
 	value := improvement(before.Value, after.Value, after.Unit)
 	adjusted := value
 	if dependsOnMachineSpeed(after.Unit) {
@@ -125,8 +121,7 @@ func machineSpeedup(earlier, later map[Result][]Result) float64 {
 	baseline := func(r Result) float64 { return r.AgainstValue }
 	var gains []float64
 	for k, runs := range later {
-		hasMeasuredBaseline := k.Against != "" && k.Against != Target
-		hasIndependentBaseline := hasMeasuredBaseline && !baselineUsesShardfeed(k)
+		hasIndependentBaseline := k.Against != "" && !baselineUsesShardfeed(k)
 		if !hasIndependentBaseline || !dependsOnMachineSpeed(k.Unit) {
 			continue
 		}

@@ -88,27 +88,11 @@ func TestRegressionsAreDistinguishedFromNoise(t *testing.T) {
 }
 
 func TestRegressionCheckCountsRepeatedResultsOnce(t *testing.T) {
-	shared := []Result{throughputResult("load", "memcpy", 1, 1, 0), {Measure: "scale", Unit: "growth of ms with shards", Value: 0.01}}
+	shared := []Result{throughputResult("load", "memcpy", 1, 1, 0)}
 	before := append(slices.Repeat(shared, 2), throughputResult("gone", "", 1, 0, 0))
 	after := append(slices.Repeat(shared, 3), throughputResult("new", "", 1, 0, 0))
 	if worse, compared := Worse(before, after); worse != nil || compared != 1 {
 		t.Errorf("%v of %d are worse, want none of 1", worse, compared)
-	}
-}
-
-func TestRegressionCheckIgnoresValuesFarBelowTarget(t *testing.T) {
-	idle := func(cores float64) []Result {
-		r := resultWithTarget("remote/sources", "idle", cores, 0.1, "cores")
-		r.computeRatio()
-		return []Result{r}
-	}
-	for _, c := range []struct {
-		before, after float64
-		worse         int
-	}{{0.005, 0, 0}, {0, 0, 0}, {0.002, 0.005, 0}, {0, 0.05, 1}, {0.02, 0.05, 1}} {
-		if worse, _ := Worse(idle(c.before), idle(c.after)); len(worse) != c.worse {
-			t.Errorf("from %v to %v cores: got regressions %+v, want %d", c.before, c.after, worse, c.worse)
-		}
 	}
 }
 

@@ -28,14 +28,6 @@ type Result struct {
 	Spread float64 `json:"spread,omitempty"`
 }
 
-// Target is the value of Result.Against if the baseline is a fixed limit, and not a measurement.
-// AgainstValue is then the highest acceptable Value.
-const Target = "the target"
-
-func resultWithTarget(measure, workload string, value, target float64, unit string) Result {
-	return Result{Measure: measure, Workload: workload, Value: value, Unit: unit, Against: Target, AgainstValue: target}
-}
-
 func higherIsBetter(unit string) bool { return strings.HasSuffix(unit, "/s") }
 
 // computeRatio sets r.Ratio from r.Value and r.AgainstValue, so that a higher ratio is always better.

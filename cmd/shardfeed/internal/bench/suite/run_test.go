@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"math"
 	"os"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -20,13 +21,21 @@ func TestMain(m *testing.M) {
 	launch.Init()
 	if os.Getenv(taskVariable) != "" {
 		shrinkBenchmarkSizes()
-		if err := Rank(context.Background()); err != nil {
+		if err := runSubprocess(context.Background()); err != nil {
 			fmt.Fprintln(os.Stderr, err)
 			os.Exit(1)
 		}
 		return
 	}
+	measures = slices.Concat(measures, startMeasures, scaleMeasures)
 	os.Exit(m.Run())
+}
+
+func runSubprocess(ctx context.Context) error {
+	if t, err := readTask(); err == nil && t.File == "" {
+		return t.runLaunched(ctx)
+	}
+	return Rank(ctx)
 }
 
 // shrinkBenchmarkSizes reduces the benchmarks' problem sizes, so that tests finish quickly.
@@ -85,10 +94,6 @@ func checkResultIsValid(t *testing.T, r Result) {
 	switch {
 	case r.Workload == "" || r.Unit == "" || r.Allocs < 0 || r.Spread < 0:
 		t.Errorf("missing or negative field: %+v", r)
-	case strings.HasPrefix(r.Unit, "growth"):
-		if math.IsNaN(r.Value) || math.IsInf(r.Value, 0) {
-			t.Errorf("invalid exponent: %+v", r)
-		}
 	case !good(r.Value), r.Against != "" && !(good(r.AgainstValue) && good(r.Ratio)):
 		t.Errorf("invalid values: %+v", r)
 	}
@@ -146,26 +151,5 @@ func TestRunStopsOnCancellation(t *testing.T) {
 	}
 	if last == nil || !strings.Contains(last.Error(), "canceled") {
 		t.Errorf("error %v, want that the context was canceled", last)
-	}
-}
-
-// The growth benchmark reports seconds and then megabytes, and removes its files. The bench/growth tool relies on
-// this order and these units.
-func TestGrowthBenchmarkReportsTimeAndMemory(t *testing.T) {
-	long.Test(t)
-	keys := &growthCases[2]
-	defer func(small, large tableSize) { keys.small, keys.large = small, large }(keys.small, keys.large)
-	keys.small, keys.large = tableSize{100, 5, 100, 1}, tableSize{100, 5, 100, 2}
-	c := Config{Measures: []string{"growth"}, Growth: Growth{Only: "csv/keys", Runs: 1}, Dir: t.TempDir(), Program: []string{os.Args[0]}}
-	var got []string
-	for r, err := range c.Run(t.Context()) {
-		if err != nil {
-			t.Fatal(err)
-		}
-		checkResultIsValid(t, r)
-		got = append(got, r.Workload+" "+r.Unit)
-	}
-	if left, _ := os.ReadDir(c.Dir); strings.Join(got, ", ") != "csv/keys s, csv/keys MB" || len(left) > 0 {
-		t.Errorf("got results %q and leftover files %v, want csv/keys in s and MB, and no files", got, left)
 	}
 }

@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// Benchmarks that need Linux or a launcher fail with advice if they are named, and are left out of a group.
+// Benchmarks that need a launcher fail with advice if they are named, and are left out of a group.
 func TestUnsupportedBenchmarksNameWSL(t *testing.T) {
 	dir := t.TempDir()
 	run := func(measure string) (results int, err error) {
@@ -20,10 +20,8 @@ func TestUnsupportedBenchmarksNameWSL(t *testing.T) {
 		}
 		return results, nil
 	}
-	for _, measure := range []string{"start/launch", "soak"} {
-		if _, err := run(measure); err == nil || !strings.Contains(err.Error(), "WSL") {
-			t.Errorf("%s: got error %v, want one that names WSL", measure, err)
-		}
+	if _, err := run("start/launch"); err == nil || !strings.Contains(err.Error(), "WSL") {
+		t.Errorf("start/launch: got error %v, want one that names WSL", err)
 	}
 	if results, err := run("start"); err != nil || results != 1 {
 		t.Errorf("start: got %d results and error %v, want only the result of start/open", results, err)

@@ -5,15 +5,21 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"math"
 	"os"
 	"runtime"
-	"slices"
 
 	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/bench/workload"
 	"github.com/shardfeed/shardfeed/sampler"
 	"github.com/shardfeed/shardfeed/trainer/ranks/local"
 )
+
+// scaleMeasures are benchmarks for shardfeed's developers. They run only as Go benchmarks.
+var scaleMeasures = []measure{
+	{"scale/order", "order/epoch and order/index, for a thousand to a billion samples", noWorkload, measureScaleOrder},
+	{"scale/shards", "opening and gathering the same rows, in one file or in many", "mnist", measureScaleShards},
+	{"scale/ranks", "loading and all-reduce on 1 to 16 ranks", "mnist", measureScaleRanks},
+	{"scale/cold", "reading an epoch with a cold page cache, compared with reading the files sequentially", "image", measureScaleCold},
+}
 
 // A series benchmarks an operation at increasing problem sizes, using the smallest size as the baseline.
 type series struct {
@@ -26,7 +32,8 @@ type series struct {
 
 func (s series) run(measure string, sizes []int, compare func(comparison) error) error {
 	for i, size := range sizes {
-		c := comparison{workload: s.name, measure: measure, metric: s.metric, subject: s.op(size), size: size, sizeUnit: s.sizeUnit, minReps: s.minReps}
+		name := fmt.Sprintf("%s, %s=%d", s.name, s.sizeUnit, size)
+		c := comparison{workload: name, measure: measure, metric: s.metric, subject: s.op(size), minReps: s.minReps}
 		if i > 0 {
 			c.baselineName, c.baseline = "the smallest", s.op(sizes[0])
 		}
@@ -35,60 +42,6 @@ func (s series) run(measure string, sizes []int, compare func(comparison) error)
 		}
 	}
 	return nil
-}
-
-type scalingCurves []scalingCurve
-
-// A scalingCurve holds the problem sizes of a scaling benchmark, and the value measured at each size relative to the
-// value at the smallest size.
-type scalingCurve struct {
-	result        Result // template for the final result; Value is not yet set
-	sizes, values []float64
-}
-
-// add appends r to the curve for the workload of c. It does nothing if c is not part of a scaling series.
-func (curves *scalingCurves) add(c comparison, r Result) {
-	if c.size == 0 {
-		return
-	}
-	if n := len(*curves); n == 0 || (*curves)[n-1].result.Workload != c.workload {
-		*curves = append(*curves, scalingCurve{result: Result{
-			Workload: c.workload,
-			Measure:  c.measure,
-			Unit:     fmt.Sprintf("growth of %s with %s", r.Unit, c.sizeUnit),
-		}})
-	}
-	g := &(*curves)[len(*curves)-1]
-	value := 1. // the smallest size has no baseline, and is the reference
-	if r.Ratio > 0 {
-		value = 1 / r.Ratio
-		if higherIsBetter(r.Unit) {
-			value = r.Ratio
-		}
-	}
-	g.sizes, g.values = append(g.sizes, float64(c.size)), append(g.values, value)
-}
-
-// results returns the fitted growth exponent of each curve. An exponent of 0 means that the value is independent of
-// the problem size, and 1 means that it grows linearly.
-func (curves scalingCurves) results() (exponents []Result) {
-	for _, g := range curves {
-		g.result.Value = fitExponent(g.sizes, g.values)
-		exponents = append(exponents, g.result)
-	}
-	return exponents
-}
-
-// fitExponent fits the power law a·size^b to values, and returns the exponent b.
-func fitExponent(sizes, values []float64) float64 {
-	var x, y, xx, xy float64
-	for i, size := range sizes {
-		a, b := math.Log(size), math.Log(values[i])
-		x, y = x+a, y+b
-		xx, xy = xx+a*a, xy+a*b
-	}
-	n := float64(len(sizes))
-	return (n*xy - x*y) / (n*xx - x*x)
 }
 
 // measureScaleOrder benchmarks sampling orders on datasets ranging from a thousand to a billion samples.
@@ -117,11 +70,6 @@ func measureScaleOrder(_ context.Context, c Config, _ *workload.Data, compare fu
 		}
 	}
 	return nil
-}
-
-// limitSizes removes the elements of sizes that exceed limit, unless c.Long is set, and returns the modified slice.
-func (c Config) limitSizes(limit int, sizes []int) []int {
-	return slices.DeleteFunc(sizes, func(n int) bool { return n > limit && !c.Long })
 }
 
 // measureScaleShards measures how open time, memory usage and read throughput change as the same rows are split into

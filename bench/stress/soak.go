@@ -1,4 +1,4 @@
-package suite
+package main
 
 import (
 	"cmp"
@@ -9,20 +9,8 @@ import (
 	"path/filepath"
 	"time"
 
-	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/bench/workload"
 	"github.com/shardfeed/shardfeed/internal/measuring"
 )
-
-// Soak configures the "soak" measure, which trains in Python on two ranks. Rank 0 runs
-// throughout, so that no restart hides a leak. Rank 1 is killed and resumes several times.
-type Soak struct {
-	// Time is the duration of training. 0 means 30 minutes. The first sixth is the warm-up.
-	Time time.Duration
-	// Python is an interpreter with the shardfeed package installed. "" means python3.
-	Python string
-	// Command is the shardfeed executable that the Python package runs. "" means the bundled one.
-	Command string
-}
 
 //go:embed soak.py
 var soakScript string
@@ -37,7 +25,12 @@ type soakRun struct {
 	snapshotsPerLaunch       int
 }
 
-func measureSoak(ctx context.Context, c Config, _ *workload.Data, compare func(comparison) error) error {
+// measureSoak trains in Python on two ranks that mix four remote sources and share a cache. Rank 0 runs throughout, so
+// that no restart hides a leak. Rank 1 is killed and resumes several times.
+//
+// It fails if a row has wrong values, if a step has different samples than in an uninterrupted run, or if a killed
+// rank leaves a process behind. SHARDFEED_COMMAND selects the shardfeed executable that the Python package runs.
+func measureSoak(ctx context.Context, c config, report func(...result)) error {
 	run := soakRun{
 		remoteShape:        remoteShape{sources: 4, shards: 128, rows: 256, rowBytes: 4 << 10, ranks: 2, batch: 32},
 		script:             soakScript,
@@ -51,14 +44,15 @@ func measureSoak(ctx context.Context, c Config, _ *workload.Data, compare func(c
 	if err != nil {
 		return err
 	}
-	return reportResults(compare, results...)
+	report(results...)
+	return nil
 }
 
 // soakTimeout limits how long the soak test waits for a training step, and for the processes of a killed rank to
 // exit.
 const soakTimeout = 5 * time.Minute
 
-func (run soakRun) measure(ctx context.Context, c Config) (_ []Result, err error) {
+func (run soakRun) measure(ctx context.Context, c config) (_ []result, err error) {
 	if err := checkProcFS(); err != nil {
 		return nil, err
 	}
@@ -93,7 +87,7 @@ func (run soakRun) measure(ctx context.Context, c Config) (_ []Result, err error
 	}
 
 	began := time.Now()
-	resume := Result{Measure: "soak", Workload: "longest time from a kill to the next step", Unit: "s"}
+	resume := result{Label: "longest time from a kill to the next step", Unit: "s"}
 	var snapshots []resourceSnapshot
 	for launch := range run.launches {
 		if launch > 0 {
@@ -109,7 +103,7 @@ func (run soakRun) measure(ctx context.Context, c Config) (_ []Result, err error
 				return nil, err
 			}
 		}
-		lifetime := cmp.Or(c.Soak.Time, 30*time.Minute) / time.Duration(run.launches)
+		lifetime := cmp.Or(c.Time, 30*time.Minute) / time.Duration(run.launches)
 		end := began.Add(lifetime * time.Duration(launch+1))
 		for left := run.snapshotsPerLaunch; left > 0; left-- {
 			if err := sleep(ctx, time.Until(end)/time.Duration(left)); err != nil {
@@ -121,7 +115,7 @@ func (run soakRun) measure(ctx context.Context, c Config) (_ []Result, err error
 	if err := context.Cause(ctx); err != nil {
 		return nil, err
 	}
-	speed := Result{Measure: "soak", Workload: "speed of rank 0", Unit: "steps/s"}
+	speed := result{Label: "speed of rank 0", Unit: "steps/s"}
 	speed.Value = float64(ranks[0].steps.Load()) / time.Since(began).Seconds()
 	return append(run.checkForLeaks(snapshots), speed, resume), nil
 }
@@ -152,23 +146,23 @@ func diskUsage(dir string) (bytes int64) {
 // checkForLeaks returns results that show whether resource usage grew over time, and whether the cache stayed within
 // its size limit. It divides the snapshots into six equal periods, and ignores the first as warm-up. The median of
 // the last period should be at most 5% above the median of the second.
-func (run soakRun) checkForLeaks(snapshots []resourceSnapshot) []Result {
+func (run soakRun) checkForLeaks(snapshots []resourceSnapshot) []result {
 	const tolerance = 1.05
 	sixth := len(snapshots) / 6
-	checkGrowth := func(name, unit string, field func(resourceSnapshot) float64) Result {
+	checkGrowth := func(name, unit string, field func(resourceSnapshot) float64) result {
 		var values []float64
 		for _, r := range snapshots {
 			values = append(values, field(r))
 		}
 		early := measuring.Median(values[sixth : 2*sixth])
 		late := measuring.Median(values[len(values)-sixth:])
-		return resultWithTarget("soak", name+", flat after the warm-up", late, tolerance*early, unit)
+		return resultWithTarget(name+", flat after the warm-up", late, tolerance*early, unit)
 	}
 	cache := checkGrowth("cache", "MB", func(r resourceSnapshot) float64 { return r.cache })
-	return []Result{
+	return []result{
 		checkGrowth("memory", "MB", func(r resourceSnapshot) float64 { return r.memory }),
 		checkGrowth("descriptors", "open", func(r resourceSnapshot) float64 { return r.descriptors }),
 		cache,
-		resultWithTarget("soak", "cache, within its budget", cache.Value, tolerance*float64(run.cacheSize)/1e6, "MB"),
+		resultWithTarget("cache, within its budget", cache.Value, tolerance*float64(run.cacheSize)/1e6, "MB"),
 	}
 }

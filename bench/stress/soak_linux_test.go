@@ -1,4 +1,4 @@
-package suite
+package main
 
 import (
 	"cmp"
@@ -13,7 +13,7 @@ import (
 
 // runTinySoak runs a minimal soak test, in which training is killed and restarted once. To inject a fault, it
 // replaces the text original in the training script with replacement.
-func runTinySoak(t *testing.T, validateEvery int, original, replacement string) ([]Result, error) {
+func runTinySoak(t *testing.T, validateEvery int, original, replacement string) ([]result, error) {
 	python := cmp.Or(os.Getenv("SHARDFEED_PYTHON"), "python3")
 	if testing.Short() {
 		t.Skip("it starts Python")
@@ -33,7 +33,7 @@ func runTinySoak(t *testing.T, validateEvery int, original, replacement string) 
 		launches:           2,
 		snapshotsPerLaunch: 3,
 	}
-	return run.measure(t.Context(), Config{Dir: t.TempDir(), Soak: Soak{Time: time.Nanosecond, Python: python}})
+	return run.measure(t.Context(), config{Dir: t.TempDir(), Time: time.Nanosecond, Python: python})
 }
 
 const resumeLine = `loader.load_state_dict(checkpoint["loader"])`

@@ -1,4 +1,4 @@
-package suite
+package main
 
 import (
 	"cmp"
@@ -10,17 +10,11 @@ import (
 	"strings"
 
 	"github.com/shardfeed/shardfeed/batch"
-	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/bench/workload"
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// Growth configures the "growth" measure, which reads tables of two sizes. Each case produces
-// two results: the CPU time in s, and then the peak memory in MB.
-type Growth struct {
-	Only   string // selects the cases whose name contains this text, such as csv/ or /keys
-	Runs   int    // number of times to read each table, keeping the lowest cost; 0 means 5
-	Python string // interpreter with pyarrow, used to write the Parquet files; "" means python3
-}
+// maxGrowth is the factor by which CPU time and peak memory may grow when a table grows tenfold.
+const maxGrowth = 12
 
 var growthCases = []struct {
 	name         string
@@ -32,11 +26,14 @@ var growthCases = []struct {
 	{"files", tableSize{100, 8, 0, 300}, tableSize{100, 8, 0, 3000}},
 }
 
-func measureGrowth(ctx context.Context, c Config, _ *workload.Data, compare func(comparison) error) error {
+// measureGrowth reads tables of two sizes, each in a new process with an empty cache. For each case, it reports the
+// CPU time and the peak memory of the large table, with maxGrowth times those of the small table as the targets.
+func measureGrowth(ctx context.Context, c config, report func(...result)) error {
+	numCases := 0
 	for _, format := range []string{"jsonl", "csv", "parquet"} {
 		for _, sizes := range growthCases {
 			name := format + "/" + sizes.name
-			if c.Program == nil || !strings.Contains(name, c.Growth.Only) {
+			if !strings.Contains(name, c.Only) {
 				continue
 			}
 			var large usage
@@ -47,20 +44,20 @@ func measureGrowth(ctx context.Context, c Config, _ *workload.Data, compare func
 			if err != nil {
 				return fmt.Errorf("%s: %w", name, err)
 			}
-			err = reportResults(compare,
-				Result{Workload: name, Measure: "growth", Against: "a tenth of it", Value: large.cpu, AgainstValue: small.cpu, Unit: "s"},
-				Result{Workload: name, Measure: "growth", Against: "a tenth of it", Value: large.megabytes, AgainstValue: small.megabytes, Unit: "MB"})
-			if err != nil {
-				return err
-			}
+			report(resultWithTarget(name, large.cpu, maxGrowth*small.cpu, "s"),
+				resultWithTarget(name, large.megabytes, maxGrowth*small.megabytes, "MB"))
+			numCases++
 		}
+	}
+	if numCases == 0 {
+		return fmt.Errorf("the name of no case contains %q; check the -only flag", c.Only)
 	}
 	return nil
 }
 
 // measureTableRead generates a table with the given format and size, and reads it repeatedly with an empty cache. It
 // returns the lowest CPU time and the lowest peak memory usage of those runs.
-func (c Config) measureTableRead(ctx context.Context, format string, size tableSize) (lowest usage, err error) {
+func (c config) measureTableRead(ctx context.Context, format string, size tableSize) (lowest usage, err error) {
 	dir, err := tempDir(c.Dir, "growth-")
 	if err != nil {
 		return lowest, err
@@ -68,13 +65,13 @@ func (c Config) measureTableRead(ctx context.Context, format string, size tableS
 	defer os.RemoveAll(dir)
 	data, err := tempDir(dir, "data")
 	if err == nil {
-		err = size.write(ctx, data, format, cmp.Or(c.Growth.Python, "python3"))
+		err = size.write(ctx, data, format, cmp.Or(c.Python, "python3"))
 	}
 	if err != nil {
 		return lowest, err
 	}
 	lowest = usage{cpu: math.Inf(1), megabytes: math.Inf(1)}
-	for i := range max(1, cmp.Or(c.Growth.Runs, 5)) {
+	for i := range max(1, c.Runs) {
 		u, err := c.runChild(ctx, task{Table: &readTableTask{data, filepath.Join(dir, fmt.Sprint("cache", i)), size}})
 		if err != nil {
 			return lowest, err

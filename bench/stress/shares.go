@@ -1,14 +1,13 @@
-package suite
+package main
 
 import (
 	"context"
 	"fmt"
 
-	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/bench/workload"
 	pipe "github.com/shardfeed/shardfeed/pipeline"
 )
 
-func measureShares(ctx context.Context, c Config, _ *workload.Data, compare func(comparison) error) error {
+func measureShares(ctx context.Context, c config, report func(...result)) error {
 	for _, shard := range []func(rows, size int) (shardFile, error){parquetShard, tarShard} {
 		file, err := shard(100, 20_000)
 		if err != nil {
@@ -23,20 +22,18 @@ func measureShares(ctx context.Context, c Config, _ *workload.Data, compare func
 		if err != nil {
 			return err
 		}
-		if err := reportResults(compare, results...); err != nil {
-			return err
-		}
+		report(results...)
 	}
 	return nil
 }
 
 // measureShares measures the percentage of the dataset that a single machine downloads, for each cluster size in
 // machines.
-func (s *store) measureShares(ctx context.Context, cfg pipe.Config, machines ...int) (results []Result, err error) {
+func (s *store) measureShares(ctx context.Context, cfg pipe.Config, machines ...int) (results []result, err error) {
 	add := func(label string, percent, target float64) {
-		r := Result{Workload: fmt.Sprintf("%s, 1 of %d, %s", s.suffix, cfg.World, label), Measure: "shares", Value: percent, Unit: "percent"}
+		r := result{Label: fmt.Sprintf("%s, 1 of %d, %s", s.suffix, cfg.World, label), Value: percent, Unit: "percent"}
 		if target > 0 {
-			r.Against, r.AgainstValue = Target, target
+			r.Target, r.HasTarget = target, true
 		}
 		results = append(results, r)
 	}

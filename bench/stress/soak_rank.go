@@ -1,4 +1,4 @@
-package suite
+package main
 
 import (
 	"bytes"
@@ -13,6 +13,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/shardfeed/shardfeed/internal/measuring/child"
 	pipe "github.com/shardfeed/shardfeed/pipeline"
 )
 
@@ -43,7 +44,7 @@ type soakRank struct {
 	epochs    int            // number of epochs covered by expected
 
 	// State of the currently running process.
-	process  *child // nil before the first start
+	process  *child.Process // nil before the first start
 	output   bytes.Buffer
 	steps    atomic.Int64
 	stepDone chan struct{}
@@ -51,7 +52,7 @@ type soakRank struct {
 
 // newRank prepares a rank that trains on a mixture of all datasets in s, and validates on the last two shards. The
 // caller must close it.
-func (run soakRun) newRank(ctx context.Context, c Config, s *store, number int) (*soakRank, error) {
+func (run soakRun) newRank(ctx context.Context, c config, s *store, number int) (*soakRank, error) {
 	const validationShards = 2
 	job := soakJob{
 		Validation:      s.shardRangeURL(s.numShards-validationShards, s.numShards),
@@ -79,12 +80,9 @@ func (run soakRun) newRank(ctx context.Context, c Config, s *store, number int) 
 	if err := os.WriteFile(script, []byte(run.script), 0o666); err != nil {
 		return nil, err
 	}
-	r.args = []string{cmp.Or(c.Soak.Python, "python3"), script, string(text)}
+	r.args = []string{cmp.Or(c.Python, "python3"), script, string(text)}
 	r.env = []string{"SHARDFEED_CACHE=" + s.cacheDir(), fmt.Sprint("SHARDFEED_CACHE_SIZE=", run.cacheSize)}
 	r.env = append(r.env, localRankEnv(number, run.ranks)...)
-	if c.Soak.Command != "" {
-		r.env = append(r.env, "SHARDFEED_COMMAND="+c.Soak.Command)
-	}
 	cfg := pipe.Config{Order: job.Order, Seed: job.Seed, BatchSize: job.Batch, Rank: job.Rank, World: job.World}
 	cfg.Cache = filepath.Join(s.dir, "plan-cache")
 	r.reference, err = newMixture(job.Sources, job.Weights).Open(ctx, cfg)
@@ -95,16 +93,17 @@ func (run soakRun) newRank(ctx context.Context, c Config, s *store, number int) 
 func (r *soakRank) start(ctx context.Context) error {
 	r.output.Reset()
 	r.steps.Store(0)
-	process := &child{args: r.args, env: r.env, stdout: r, tree: r.processes}
-	process.waitDelay = time.Second // forked workers may keep the stdout pipe open
-	if err := process.start(ctx); err != nil {
-		return fmt.Errorf("%w; set --python to an interpreter that has the shardfeed package installed", err)
+	process := &child.Process{Args: r.args, Env: r.env, Stdout: r}
+	process.WaitDelay = time.Second // forked workers may keep the stdout pipe open
+	if err := process.Start(ctx); err != nil {
+		return fmt.Errorf("%w; set -python to an interpreter that has the shardfeed package installed", err)
 	}
 	r.process = process
+	r.processes.add(process.PID)
 	go func() {
-		<-process.done
-		if !process.wasStopped { // the script runs forever, so any other exit is a failure
-			r.fail(fmt.Errorf("rank %d exited unexpectedly (%v); see its output above", r.number, process.state))
+		<-process.Done
+		if !process.WasStopped { // the script runs forever, so any other exit is a failure
+			r.fail(fmt.Errorf("rank %d exited unexpectedly (%v); see its output above", r.number, process.State))
 		}
 	}()
 	return nil
@@ -114,7 +113,7 @@ func (r *soakRank) start(ctx context.Context) error {
 // process's first training step.
 func (r *soakRank) restart(ctx context.Context) (float64, error) {
 	began := time.Now()
-	r.process.stop()
+	r.kill()
 	if err := r.start(ctx); err != nil {
 		return 0, err
 	}
@@ -122,9 +121,14 @@ func (r *soakRank) restart(ctx context.Context) (float64, error) {
 	return time.Since(began).Seconds(), err
 }
 
+func (r *soakRank) kill() {
+	r.processes.scan() // register the descendants before they are orphaned
+	r.process.Stop()
+}
+
 func (r *soakRank) close() {
 	if r.process != nil {
-		r.process.stop()
+		r.kill()
 	}
 	r.reference.Close()
 }

@@ -1,4 +1,4 @@
-package suite
+package main
 
 import (
 	"bytes"
@@ -13,11 +13,11 @@ import (
 	pipe "github.com/shardfeed/shardfeed/pipeline"
 )
 
-// missedTargets returns the workload names of the results that miss their performance targets.
-func missedTargets(results ...Result) (names []string) {
+// missedTargets returns the labels of the results that miss their performance targets.
+func missedTargets(results ...result) (names []string) {
 	for _, r := range results {
-		if r.Against == Target && r.Value > r.AgainstValue {
-			names = append(names, r.Workload)
+		if r.missesTarget() {
+			names = append(names, r.Label)
 		}
 	}
 	return names
@@ -62,7 +62,7 @@ func TestMeasureBytesDownloadedBeforeFirstBatch(t *testing.T) {
 		{"streaming", 1_300_000, "served before step 1"},
 		{"streaming", 20_000, "served when the run was stopped, before step 1"},
 	} {
-		r, err := shape.measureFirstBatch(t.Context(), Config{Order: c.order, Dir: t.TempDir()}, c.target)
+		r, err := shape.measureFirstBatch(t.Context(), config{Order: c.order, Dir: t.TempDir()}, c.target)
 		if err != nil || r.Value == 0 || strings.Join(missedTargets(r), "") != c.missed {
 			t.Errorf("%+v: got %+v, %v; want a nonzero value and missed target %q", c, r, err, c.missed)
 		}
@@ -72,7 +72,7 @@ func TestMeasureBytesDownloadedBeforeFirstBatch(t *testing.T) {
 func TestMeasureEpochDownloads(t *testing.T) {
 	shape := remoteShape{sources: 1, shards: 64, rows: 64, rowBytes: 2000, batch: 16}
 	for order, misses := range map[string]int{"": 0, "shuffled": 1} {
-		results, err := shape.measureEpochDownloads(t.Context(), Config{Order: order, Dir: t.TempDir()}, 4)
+		results, err := shape.measureEpochDownloads(t.Context(), config{Order: order, Dir: t.TempDir()}, 4)
 		if err != nil || len(missedTargets(results...)) != misses || results[0].Value < 24 {
 			t.Errorf("order %q: got %+v, %v; want %d missed targets and a first value of at least 24", order, results, err, misses)
 		}

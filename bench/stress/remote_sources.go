@@ -1,4 +1,4 @@
-package suite
+package main
 
 import (
 	"cmp"
@@ -14,7 +14,6 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/bench/workload"
 	"github.com/shardfeed/shardfeed/internal/measuring"
 	pipe "github.com/shardfeed/shardfeed/pipeline"
 	"github.com/shardfeed/shardfeed/shards"
@@ -29,10 +28,7 @@ type sourcesRun struct {
 	idleInterval time.Duration // duration of each measurement of idle CPU usage
 }
 
-func measureRemoteSources(ctx context.Context, c Config, _ *workload.Data, compare func(comparison) error) error {
-	if c.Program == nil {
-		return nil
-	}
+func measureRemoteSources(ctx context.Context, c config, report func(...result)) error {
 	shape := remoteShape{sources: 100, shards: 8, rows: 512, rowBytes: 2 << 10, ranks: 8, batch: 256}
 	run := sourcesRun{remoteShape: shape, maxOpenFiles: 1024, timeout: 30 * time.Second, idleInterval: 2 * time.Second}
 	s, err := shape.newStore(ctx, c.Dir)
@@ -45,9 +41,7 @@ func measureRemoteSources(ctx context.Context, c Config, _ *workload.Data, compa
 		if err != nil {
 			return err
 		}
-		if err := reportResults(compare, results...); err != nil {
-			return err
-		}
+		report(results...)
 	}
 	return nil
 }
@@ -55,7 +49,7 @@ func measureRemoteSources(ctx context.Context, c Config, _ *workload.Data, compa
 // measure runs the benchmark with an empty cache. The ranks pause after their first batch, so that their idle CPU
 // usage can be measured, and then finish the epoch. If indexed is true, they open the datasets through index files
 // instead of URL patterns.
-func (run sourcesRun) measure(ctx context.Context, c Config, s *store, indexed bool) ([]Result, error) {
+func (run sourcesRun) measure(ctx context.Context, c config, s *store, indexed bool) ([]result, error) {
 	if err := errors.Join(checkProcFS(), s.reset()); err != nil {
 		return nil, err
 	}
@@ -79,21 +73,20 @@ func (run sourcesRun) measure(ctx context.Context, c Config, s *store, indexed b
 	for i := range run.ranks {
 		rank.Rank = i
 		process := task{Mixture: &rank, Seed: c.Seed}.newChild(program)
-		process.env = append(process.env, localRankEnv(i, run.ranks)...)
-		process.tree = &ranks
-		process.stdout = notifyWriter(sync.OnceFunc(func() { paused <- process.stdin }))
-		if err := process.start(ctx); err != nil {
+		process.Env = append(process.Env, localRankEnv(i, run.ranks)...)
+		process.Stdout = notifyWriter(sync.OnceFunc(func() { paused <- process.Stdin }))
+		if err := process.Start(ctx); err != nil {
 			return nil, cmp.Or(context.Cause(ctx), err) // an earlier rank may have failed
 		}
+		ranks.add(process.PID)
 		group.Go(func() error {
-			if err := process.wait(); err != nil {
+			if err := process.Wait(); err != nil {
 				return fmt.Errorf("rank %d: %w", i, err)
 			}
 			return nil
 		})
 	}
 
-	const measure = "remote/sources"
 	timeout := time.After(run.timeout)
 	var inputs []io.Closer
 	for range run.ranks {
@@ -101,7 +94,7 @@ func (run sourcesRun) measure(ctx context.Context, c Config, s *store, indexed b
 		case stdin := <-paused:
 			inputs = append(inputs, stdin)
 		case <-timeout:
-			return []Result{resultWithTarget(measure, name+", stopped before the first batch", run.timeout.Seconds(), 5, "s")}, nil
+			return []result{resultWithTarget(name+", stopped before the first batch", run.timeout.Seconds(), 5, "s")}, nil
 		case <-ctx.Done():
 			return nil, context.Cause(ctx)
 		}
@@ -119,12 +112,12 @@ func (run sourcesRun) measure(ctx context.Context, c Config, s *store, indexed b
 		return nil, err
 	}
 
-	return []Result{
-		resultWithTarget(measure, name+", first batch on all ranks", firstBatch, 5, "s"),
-		{Measure: measure, Workload: name + ", CPU time until then", Value: startCPU, Unit: "s"},
-		resultWithTarget(measure, name+", idle", idle, 0.1, "cores"),
-		resultWithTarget(measure, name+", fetches of a shard", s.percentDownloaded(nil)/100, 1.15, "times"),
-		{Measure: measure, Workload: name + ", most fetches of a shard", Value: slices.Max(s.downloadCounts()), Unit: "times"},
+	return []result{
+		resultWithTarget(name+", first batch on all ranks", firstBatch, 5, "s"),
+		{Label: name + ", CPU time until then", Value: startCPU, Unit: "s"},
+		resultWithTarget(name+", idle", idle, 0.1, "cores"),
+		resultWithTarget(name+", fetches of a shard", s.percentDownloaded(nil)/100, 1.15, "times"),
+		{Label: name + ", most fetches of a shard", Value: slices.Max(s.downloadCounts()), Unit: "times"},
 	}, nil
 }
 

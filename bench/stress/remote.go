@@ -1,4 +1,4 @@
-package suite
+package main
 
 import (
 	"cmp"
@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"net/http"
 
-	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/bench/workload"
 	pipe "github.com/shardfeed/shardfeed/pipeline"
 )
 
@@ -27,31 +26,32 @@ func (shape remoteShape) newStore(ctx context.Context, dir string) (*store, erro
 }
 
 // middleRankConfig returns the pipeline configuration for rank number shape.ranks/2.
-func (shape remoteShape) middleRankConfig(c Config) pipe.Config {
+func (shape remoteShape) middleRankConfig(c config) pipe.Config {
 	return pipe.Config{Order: c.remoteOrder(), Seed: c.Seed, BatchSize: shape.batch, Rank: shape.ranks / 2, World: shape.ranks}
 }
 
-func (c Config) remoteOrder() string { return cmp.Or(c.Order, "streaming:auto") }
+func (c config) remoteOrder() string { return cmp.Or(c.Order, "streaming:auto") }
 
-func measureRemoteStart(ctx context.Context, c Config, _ *workload.Data, compare func(comparison) error) error {
+func measureRemoteStart(ctx context.Context, c config, report func(...result)) error {
 	shape := remoteShape{sources: 1, shards: 1024, rows: 1024, rowBytes: 128 << 10, ranks: 8, batch: 256}
 	r, err := shape.measureFirstBatch(ctx, c, 2e9)
 	if err != nil {
 		return err
 	}
-	return reportResults(compare, r)
+	report(r)
+	return nil
 }
 
 // measureFirstBatch measures how many bytes a rank downloads before its first batch, and compares that with limit. To
 // save disk space, it stops once twice that limit has been downloaded.
-func (shape remoteShape) measureFirstBatch(ctx context.Context, c Config, limit int64) (Result, error) {
+func (shape remoteShape) measureFirstBatch(ctx context.Context, c config, limit int64) (result, error) {
 	s, err := shape.newStore(ctx, c.Dir)
 	if err != nil {
-		return Result{}, err
+		return result{}, err
 	}
 	defer s.close()
 	if err := s.reset(); err != nil {
-		return Result{}, err
+		return result{}, err
 	}
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
@@ -68,9 +68,9 @@ func (shape remoteShape) measureFirstBatch(ctx context.Context, c Config, limit 
 		label = "served when the run was stopped, before step 1"
 		served = s.server.Bytes("")
 	} else if err != nil {
-		return Result{}, err
+		return result{}, err
 	}
-	return resultWithTarget("remote/start", label, float64(served)/1e9, float64(limit)/1e9, "GB"), nil
+	return resultWithTarget(label, float64(served)/1e9, float64(limit)/1e9, "GB"), nil
 }
 
 func (s *store) bytesUntilFirstBatch(ctx context.Context, cfg pipe.Config) (int64, error) {
@@ -91,18 +91,19 @@ func (s *store) bytesUntilFirstBatch(ctx context.Context, cfg pipe.Config) (int6
 	return 0, errors.New("internal error: the benchmark dataset produced no batches")
 }
 
-func measureRemoteEpoch(ctx context.Context, c Config, _ *workload.Data, compare func(comparison) error) error {
+func measureRemoteEpoch(ctx context.Context, c config, report func(...result)) error {
 	shape := remoteShape{sources: 1, shards: 1024, rows: 1024, rowBytes: 2 << 10, batch: 256}
 	results, err := shape.measureEpochDownloads(ctx, c, 7, 8, 24)
 	if err != nil {
 		return err
 	}
-	return reportResults(compare, results...)
+	report(results...)
+	return nil
 }
 
 // measureEpochDownloads measures the percentage of the dataset that one single-rank machine downloads in an epoch. It
 // returns one result for each cluster size in machines.
-func (shape remoteShape) measureEpochDownloads(ctx context.Context, c Config, machines ...int) (results []Result, err error) {
+func (shape remoteShape) measureEpochDownloads(ctx context.Context, c config, machines ...int) (results []result, err error) {
 	s, err := shape.newStore(ctx, c.Dir)
 	if err != nil {
 		return nil, err
@@ -115,7 +116,7 @@ func (shape remoteShape) measureEpochDownloads(ctx context.Context, c Config, ma
 			return nil, err
 		}
 		label := fmt.Sprintf("fetched by 1 of %d machines", n)
-		results = append(results, resultWithTarget("remote/epoch", label, d.epochs[0], 115/float64(n), "percent"))
+		results = append(results, resultWithTarget(label, d.epochs[0], 115/float64(n), "percent"))
 	}
 	return results, nil
 }

@@ -1,4 +1,4 @@
-package suite
+package main
 
 import (
 	"testing"
@@ -30,8 +30,8 @@ func TestPerMachineDownloadsMeetTargets(t *testing.T) {
 			t.Fatalf("measureShares = %v, %v; want at least %d results", results, err, 4*len(machines))
 		}
 		for _, r := range results {
-			if r.Value > r.AgainstValue || r.Value == 0 && r.AgainstValue > 0 {
-				t.Errorf("%s: %.2f %% of all bytes, the target is %.2f %%", r.Workload, r.Value, r.AgainstValue)
+			if r.Value > r.Target || r.Value == 0 && r.Target > 0 {
+				t.Errorf("%s: %.2f %% of all bytes, the target is %.2f %%", r.Label, r.Value, r.Target)
 			}
 		}
 	}

@@ -1,4 +1,4 @@
-package suite
+package main
 
 import (
 	"bufio"
@@ -21,7 +21,7 @@ func TestRemoteBenchmarkCountsDownloadsPerShard(t *testing.T) {
 	defer s.close()
 	fetches := func(descriptors int, program ...string) (float64, error) {
 		run := sourcesRun{shape, descriptors, time.Hour, time.Millisecond}
-		results, err := run.measure(t.Context(), Config{Order: "shuffled", Program: program}, s, true)
+		results, err := run.measure(t.Context(), config{Order: "shuffled", Program: program}, s, true)
 		if err != nil {
 			return 0, err
 		}
@@ -37,8 +37,8 @@ func TestRemoteBenchmarkCountsDownloadsPerShard(t *testing.T) {
 	if _, err := fetches(77, "sh", "-c", "exit $(ulimit -Hn)"); err == nil || !strings.Contains(err.Error(), "exit status 77") {
 		t.Errorf("error %v, want the limit on descriptors as a rank's exit status", err)
 	}
-	results, err := sourcesRun{shape, 1024, 0, 0}.measure(t.Context(), Config{Program: []string{"cat"}}, s, true)
-	if err != nil || len(results) != 1 || !strings.Contains(results[0].Workload, "stopped") {
+	results, err := sourcesRun{shape, 1024, 0, 0}.measure(t.Context(), config{Program: []string{"cat"}}, s, true)
+	if err != nil || len(results) != 1 || !strings.Contains(results[0].Label, "stopped") {
 		t.Errorf("ranks without a batch returned %+v, %v; want one result marked as stopped", results, err)
 	}
 }

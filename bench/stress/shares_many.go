@@ -1,19 +1,15 @@
-package suite
+package main
 
 import (
 	"context"
 	"errors"
 
-	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/bench/workload"
 	pipe "github.com/shardfeed/shardfeed/pipeline"
 )
 
 // measureManyShards measures the time and memory that a new process with an empty cache needs to load its first batch
 // from 100,000 remote shards.
-func measureManyShards(ctx context.Context, c Config, _ *workload.Data, compare func(comparison) error) error {
-	if c.Program == nil {
-		return nil
-	}
+func measureManyShards(ctx context.Context, c config, report func(...result)) error {
 	type row struct {
 		ID    int64   `parquet:"id"`
 		Value float64 `parquet:"value"`
@@ -35,12 +31,9 @@ func measureManyShards(ctx context.Context, c Config, _ *workload.Data, compare 
 		if err != nil {
 			return err
 		}
-		err = reportResults(compare,
-			resultWithTarget("many-shards", name, u.seconds, 2, "s"),
-			resultWithTarget("many-shards", name, u.megabytes, 300, "MB"))
-		if err != nil {
-			return err
-		}
+		report(
+			resultWithTarget(name, u.seconds, 2, "s"),
+			resultWithTarget(name, u.megabytes, 300, "MB"))
 	}
 	return nil
 }
@@ -71,5 +64,5 @@ func (f *firstBatchTask) run(ctx context.Context, seed uint64) error {
 		reportToParent()
 		return checkRows(b, f.Rows)
 	}
-	return errors.New("bench: the epoch has no batches")
+	return errors.New("the epoch has no batches")
 }
