@@ -1,4 +1,8 @@
-"""Recipes for a table shaped like Criteo's click logs: a label, 13 integers with missing values, and 26 strings."""
+"""Recipes for a table shaped like Criteo's click logs: a label, 13 integers with missing values, and 26 strings.
+
+The figures are CPU times, and the first epoch starts with an empty cache. Polars and pyarrow load everything into
+memory on one thread, and NumPy gathers their batches.
+"""
 
 import os
 from collections.abc import Callable, Iterable, Iterator

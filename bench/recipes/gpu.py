@@ -1,6 +1,10 @@
 """Recipes that compare training steps, copies and whole training loops on one GPU with PyTorch.
 
 cmd/shardfeed/internal/bench/gpu.go has the Go side of each task. The same code times Go and PyTorch.
+
+The clock is read only when the GPU has finished its work. The first steps, which select algorithms and capture graphs,
+aren't timed, and the batches that were prefetched during them are discarded. A resident batch stays in GPU memory, so
+it shows the speed without any loading.
 """
 
 import itertools

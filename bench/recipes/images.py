@@ -1,4 +1,8 @@
-"""Recipes for a local folder of images."""
+"""Recipes for a local folder of images.
+
+The photos are baseline JPEG files of 500×375 pixels and about 90 KB, which need no libjpeg-turbo. The PNG and WebP
+recipes use libdeflate and libwebp.
+"""
 
 import importlib
 import io

@@ -1,6 +1,9 @@
 """Recipes that compare the CPU time of single Go operations with that of the usual Python libraries, on one thread.
 
 bench/operations has shardfeed's side of each operation, under the same name.
+
+The ratios depend on the CPU. safetensors copies each loaded tensor, as shardfeed does. convert also fills the cache,
+computes checksums and syncs its output, which Polars does not.
 """
 
 import io

@@ -1,4 +1,9 @@
-"""Recipes in the "waits" group that test how a loader adapts its prefetch depth, worker count and memory use."""
+"""Recipes in the "waits" group that test how a loader adapts its prefetch depth, worker count and memory use.
+
+Most recipes also show shardfeed without the feature. Use an idle machine: "auto" needs free cores, and the shared
+memory of other programs counts. Without an accelerator, wait-pinned uses the tests' stand-in for CUDA, which omits the
+cost of a real driver.
+"""
 
 import multiprocessing
 import os

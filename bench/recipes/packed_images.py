@@ -1,4 +1,7 @@
-"""A recipe that streams chats with images, and compares packing with padding to the longest chat in the batch."""
+"""A recipe that streams chats with images, and compares packing with padding to the longest chat in the batch.
+
+Padding doesn't count as tokens. PyTorch also runs without workers, when it sends no pixels between processes.
+"""
 
 import itertools
 import json

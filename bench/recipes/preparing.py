@@ -1,4 +1,8 @@
-"""Data preparation recipes, which read rows, filter or split them, and write the result."""
+"""Data preparation recipes, which read rows, filter or split them, and write the result.
+
+Each turn begins with an empty cache, and ends with Arrow files on disk. The source has several hard links to each file,
+so that starting the processes is a small part of a turn.
+"""
 
 import json
 import os

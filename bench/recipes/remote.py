@@ -1,4 +1,7 @@
-"""The training recipe for images on S3. Each system reads its preferred format and starts with an empty cache."""
+"""The training recipe for images on S3. Each system reads its preferred format and starts with an empty cache.
+
+The server runs on the same cores, and adds 30 ms to each request. The time includes the start.
+"""
 
 import io
 import itertools

@@ -1,6 +1,10 @@
 """Recipes that compare the CPU time of shardfeed.DataLoader and PyTorch's DataLoader.
 
 The Datasets are defined in shape_datasets.py and tensor_datasets.py.
+
+Each shape is a Dataset and a transform of a kind that public training programs have. Both loaders have one persistent
+worker for each core. A run counts only if shardfeed's first two batches are bitwise identical to its batches with
+SHARDFEED_NATIVE=0.
 """
 
 import importlib

@@ -1,4 +1,8 @@
-"""Recipes that compare the CPU cost of starting an epoch in shardfeed.DataLoader and PyTorch's DataLoader."""
+"""Recipes that compare the CPU cost of starting an epoch in shardfeed.DataLoader and PyTorch's DataLoader.
+
+The time covers all processes from their start to their end. The first epoch, in which shardfeed compares its results
+with Pillow's, isn't timed.
+"""
 
 import importlib
 from collections.abc import Iterator

@@ -1,4 +1,12 @@
-"""Recipes that read compressed JSON lines, and filter, shuffle, tokenize and pack them on the fly."""
+"""Recipes that read compressed JSON lines, and filter, shuffle, tokenize and pack them on the fly.
+
+All systems call the same tokenizer: GPT-2's, or a free one that views each 4 bytes as a token. Zephon's indexing and
+decompression aren't timed. Grain has no reader for JSON lines, so pyarrow reads its files. datasets has no packer, so
+its map concatenates and splits the documents with numpy.
+
+Work that is done ahead would distort a short run, so a turn counts tokens as they leave the tokenizer. It lasts until
+the training loop has received all tokens that were ahead at its start.
+"""
 
 import itertools
 import multiprocessing

@@ -1,4 +1,8 @@
-"""Recipes for a table with 40 numeric columns."""
+"""Recipes for a table with 40 numeric columns.
+
+shardfeed reads files from the second epoch on, while the others gather from arrays in memory. The result for CSV does
+not carry over to files below 1 MB or to long unquoted text, where pyarrow may be faster.
+"""
 
 import itertools
 from collections.abc import Iterable, Iterator

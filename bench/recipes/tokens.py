@@ -2,6 +2,8 @@
 
 Each document consists of consecutive token IDs, and each source uses a separate ID range. The document boundaries
 and the mixing ratio can therefore be recovered from a batch.
+
+Zephon reads from memory, and datasets reads rows that were packed beforehand.
 """
 
 import itertools

@@ -1,6 +1,10 @@
 """Recipes that measure how long a training loop waits for data. A sleep simulates the model's computation.
 
 To add a recipe, add a call to scenario to RECIPES.
+
+Most images are tiny, so that reading dominates, and padding gives them the bytes of ImageNet's images. Grain's worker
+processes aren't tried. The HTTP and S3 recipes list their files on the local disk, so they don't measure the listing of
+a bucket.
 """
 
 import importlib

@@ -12,7 +12,8 @@ type origin struct {
 	figures          []string
 }
 
-// originList returns a Markdown list with one entry for each machine, which says what was measured at each commit.
+// originList returns a Markdown list with one entry for each machine, which says what was measured at each commit. If
+// all figures have the same origin, it returns one sentence.
 func (m *publishedResults) originList(overview origin) string {
 	origins := []*origin{&overview}
 	for _, r := range m.Recipes {
@@ -22,7 +23,10 @@ func (m *publishedResults) originList(overview origin) string {
 			i = len(origins)
 			origins = append(origins, &origin{hardware: hardware, commit: r.Commit})
 		}
-		origins[i].figures = append(origins[i].figures, figureName(r.Name))
+		origins[i].figures = append(origins[i].figures, "`"+r.Name+"`")
+	}
+	if len(origins) == 1 {
+		return "All figures are from commit " + overview.commit + ", on a virtual machine with " + overview.hardware + ".\n"
 	}
 	largest := slices.MaxFunc(origins, func(a, b *origin) int { return cmp.Compare(len(a.figures), len(b.figures)) })
 	largest.figures = []string{"all other figures"}
@@ -40,14 +44,6 @@ func (m *publishedResults) originList(overview origin) string {
 		list += "- A virtual machine with " + hardware + ":\n" + commits[hardware]
 	}
 	return list
-}
-
-// figureName returns the name by which a reader finds a recipe's results on the performance page.
-func figureName(recipe string) string {
-	if i := slices.IndexFunc(goRows, func(row speedupRow) bool { return row.recipe == recipe }); i >= 0 {
-		return `"` + goRows[i].work + `"`
-	}
-	return "`" + recipe + "`"
 }
 
 // joinWithAnd joins items as in "a, b and c".

@@ -2,11 +2,11 @@ package bench
 
 import (
 	"encoding/json"
+	"fmt"
 	"os"
 	"path/filepath"
 	"regexp"
 	"slices"
-	"strconv"
 	"strings"
 	"testing"
 
@@ -14,8 +14,7 @@ import (
 )
 
 // publishedResults holds the benchmark results in docs/reference/results.json. The file has the format that --results
-// writes, but omits error messages because they may contain local paths. Go benchmarks are stored as additional
-// entries in Recipes.
+// writes, but omits error messages because they may contain local paths.
 type publishedResults struct {
 	Hardware string          `json:"hardware"`
 	Recipes  []*recipeResult `json:"recipes"`
@@ -80,45 +79,16 @@ func (f metricResult) values(system string) []float64 {
 	return nil
 }
 
-// addRound records the result of one run of a Go benchmark.
-func (m *publishedResults) addRound(r suite.Result) {
-	peer, _, _ := strings.Cut(r.Against, " ") // A version and a setting may follow.
-	name := r.Measure + ", " + r.Workload + ", " + peer
-	if m.metric(name, "").Systems == nil {
-		row := metricResult{Unit: r.Unit, Systems: []systemResult{{Name: "shardfeed"}, {Name: peer}}}
-		commit := m.Recipes[0].Commit // The Go benchmarks run in the same clone as the recipes.
-		m.Recipes = append(m.Recipes, &recipeResult{Name: name, Commit: commit, Rows: []metricResult{row}})
-	}
-	systems := m.metric(name, "").Systems
-	systems[0].Values = append(systems[0].Values, r.Value)
-	systems[1].Values = append(systems[1].Values, r.AgainstValue)
-	systems[1].Ratios = append(systems[1].Ratios, r.Ratio)
-}
-
-// gatherResults combines the benchmark outputs recipes.json, go.jsonl and structs.txt in dir, and returns the
-// contents of results.json. See bench/README.md for how to produce these files.
-func gatherResults(t *testing.T, dir string) []byte {
+// gatherResults reads the benchmark outputs recipes.json and go.jsonl in dir, which come from the same clone. It returns
+// the contents of results.json and overview.jsonl. See bench/README.md for how to produce these files.
+func gatherResults(t *testing.T, dir string) (recipes, stages []byte) {
 	var m publishedResults
 	requireNoError(t, json.Unmarshal([]byte(readText(t, dir, "recipes.json")), &m))
 	for _, recipe := range m.Recipes {
 		recipe.requireCommit(t)
 	}
-	for r, err := range suite.Read(strings.NewReader(readText(t, dir, "go.jsonl"))) {
-		requireNoError(t, err)
-		m.addRound(r)
-	}
-	line := regexp.MustCompile(`BenchmarkStructs/(numbers|text|chats|boxes).*\s(\S+) rows/s\s+(\S+) speedup`)
-	for _, match := range line.FindAllStringSubmatch(readText(t, dir, "structs.txt"), -1) {
-		speed, err := strconv.ParseFloat(match[2], 64)
-		requireNoError(t, err)
-		ratio, err := strconv.ParseFloat(match[3], 64)
-		requireNoError(t, err)
-		m.addRound(suite.Result{
-			Measure: "structs", Workload: match[1], Value: speed, Unit: "rows/s",
-			Against: "parquet-go", AgainstValue: speed / ratio, Ratio: ratio,
-		})
-	}
-	return m.encode(t)
+	const comment = "# Commit %s, on a virtual machine with %s, for the five stages.\n"
+	return m.encode(t), append(fmt.Appendf(nil, comment, m.Recipes[0].Commit, m.Hardware), readText(t, dir, "go.jsonl")...)
 }
 
 // mergeResults merges the benchmark results in measuredJSON into storedJSON. A new result replaces a stored result
@@ -141,7 +111,7 @@ func mergeResults(t *testing.T, storedJSON, measuredJSON string) []byte {
 	return stored.encode(t)
 }
 
-// readPublishedOverview returns the results in overview.jsonl, which must cover every row and note of the overview,
+// readPublishedOverview returns the results in overview.jsonl, which must cover every row of the overview's table,
 // and the origin that the file's opening comment names.
 func readPublishedOverview(t *testing.T) (results []suite.Result, from origin) {
 	text := readText(t, referenceDir, "overview.jsonl")
@@ -151,7 +121,7 @@ func readPublishedOverview(t *testing.T) (results []suite.Result, from origin) {
 	}
 	results, err := new(options).parseResults(strings.NewReader(text))
 	requireNoError(t, err)
-	for _, row := range allOverviewRows() {
+	for _, row := range overviewRows {
 		if _, found := row.find(results); !found {
 			t.Errorf("overview.jsonl has no result for %+v", row)
 		}

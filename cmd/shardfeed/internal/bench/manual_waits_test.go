@@ -2,32 +2,20 @@ package bench
 
 import (
 	"fmt"
-	"slices"
 	"strings"
 	"testing"
 
 	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/chart"
 )
 
-// stallRow describes one row of the tables about data stalls on slow storage.
-type stallRow struct{ recipe, workload, storage string }
+// stallRow describes one row of the table about data stalls on slow storage.
+type stallRow struct{ recipe, workload string }
 
 // stallRows lists the benchmarks that measure data stalls on slow storage, in table order.
 var stallRows = []stallRow{
-	{"wait-imagefolder-sshfs", "`ImageFolder`", "sshfs"},
-	{"wait-imagefolder-rclone", "`ImageFolder`", "rclone"},
-	{"wait-imagefolder", "`ImageFolder`", "simulated mount"},
-	{"wait-own-sshfs", "Custom Dataset, unmodified", "sshfs"},
-	{"wait-ahead-sshfs", "Custom Dataset with `read_ahead`", "sshfs"},
-	{"wait-ahead-http", "Custom Dataset with `read_ahead`", "HTTP"},
-	{"wait-ahead-photos-sshfs", "Full-size images with `read_ahead`", "sshfs"},
-	{"wait-ahead-photos-s3", "Full-size images with `read_ahead`", "S3"},
-	{"wait-tokens-sshfs", "Token files", "sshfs"},
-	{"wait-tokens-rclone", "Token files", "rclone"},
-	{"wait-tokens", "Token files", "simulated mount"},
-	{"wait-parquet-sshfs", "Parquet files", "sshfs"},
-	{"wait-parquet-local", "0.5 GB of Parquet", "local disk"},
-	{"wait-parquet-large", "3 GB of Parquet", "local disk"},
+	{"wait-imagefolder-sshfs", "`ImageFolder`"},
+	{"wait-ahead-sshfs", "Custom Dataset with `read_ahead`"},
+	{"wait-tokens-sshfs", "Token files"},
 }
 
 // These are the names of systems in results.json.
@@ -35,7 +23,6 @@ const (
 	fourWorkers = "DataLoader"
 	moreWorkers = "DataLoader at its best"
 	threadPool  = "DataLoader with a thread pool"
-	interleaved = "shardfeed interleaved"
 )
 
 // hasResult reports whether a data stall time was recorded for the given benchmark recipe and system.
@@ -50,12 +37,11 @@ func (m *publishedResults) requireStallResults(t *testing.T) {
 		if strings.HasPrefix(row.recipe, "wait-ahead-") { // Only the recipes for read_ahead run the thread pool.
 			systems = append(systems, threadPool)
 		}
-		if row.recipe == "wait-parquet-large" {
-			systems = append(systems, interleaved)
-		}
 		for _, system := range systems {
-			for _, figure := range []string{"lost", "busy cores", "memory"} {
-				m.mustFormatMedian(t, row.recipe, figure, system) // fails the test if the result is missing
+			for _, figure := range []string{"lost", "busy cores"} {
+				if m.metric(row.recipe, figure).values(system) == nil {
+					t.Fatalf("results.json lacks the figure %q of %s for %s", figure, row.recipe, system)
+				}
 			}
 		}
 	}
@@ -112,47 +98,14 @@ func (m *publishedResults) wholeRunSentence() string {
 		ours, pyTorch, formatTwoDigits(m.wholeRunSpeedup()), m.wholeRunSeconds("Grain"))
 }
 
-// memorySentences summarizes the memory that each loader added in the slow-storage benchmarks.
-func (m *publishedResults) memorySentences() string {
-	var ranges, wins []string
-	for _, loader := range []struct{ name, system string }{
-		{"shardfeed", "shardfeed"}, {"PyTorch with 4 workers", fourWorkers}, {"tuned PyTorch", moreWorkers},
-		{"Grain", "Grain"}, {"the thread pool", threadPool},
-	} {
-		var megabytes []float64
-		numSmaller := 0
-		for _, row := range stallRows {
-			system := loader.system
-			if system == moreWorkers {
-				system = m.tunedPyTorch(row.recipe)
-			}
-			if !m.hasResult(row.recipe, system) {
-				continue
-			}
-			memory := m.metric(row.recipe, "memory")
-			added := medianOf(memory.values(system))
-			megabytes = append(megabytes, added)
-			if added < medianOf(memory.values("shardfeed")) {
-				numSmaller++
-			}
-		}
-		ranges = append(ranges, fmt.Sprintf("%.0f–%.0f MB for %s", slices.Min(megabytes), slices.Max(megabytes), loader.name))
-		if loader.system != "shardfeed" {
-			wins = append(wins, fmt.Sprintf("%d of %d for %s", numSmaller, len(megabytes), loader.name))
-		}
-	}
-	return "The memory that these runs added, with worker processes but without memory-mapped files, was " + joinWithAnd(ranges) +
-		". The number of workloads in which another loader needed less than shardfeed was " + joinWithAnd(wins) + ".\n"
-}
-
 // stallTable returns a Markdown table of waits, with a row for each slow-storage benchmark and a column for each
 // loader.
 func (m *publishedResults) stallTable() string {
-	table := tableHeader("Workload", "Storage", "shardfeed", "PyTorch, 4 workers", "PyTorch, tuned", "Grain, tuned",
+	table := tableHeader("Workload", "shardfeed", "PyTorch, 4 workers", "PyTorch, tuned", "Grain, tuned",
 		"PyTorch, thread pool", "Recipe")
 	for _, row := range stallRows {
 		recipe := "`" + row.recipe + "`"
-		cells := []string{row.workload, row.storage}
+		cells := []string{row.workload}
 		for _, system := range []string{"shardfeed", fourWorkers, m.tunedPyTorch(row.recipe), "Grain", threadPool} {
 			cell := ""
 			if m.hasResult(row.recipe, system) {
@@ -161,46 +114,15 @@ func (m *publishedResults) stallTable() string {
 			cells = append(cells, cell)
 		}
 		table += tableRow(append(cells, recipe)...)
-		if m.hasResult(row.recipe, interleaved) {
-			workload := row.workload + " with `order=\"interleaved\"`"
-			table += tableRow(workload, row.storage, m.formatStallTime(row.recipe, interleaved), "", "", "", "", recipe)
-		}
 	}
 	return table
 }
 
-// tunedSetting returns the number of workers or threads that a competing loader used in a benchmark recipe, and the
-// num_proc argument passed to Hugging Face datasets. Either may be empty.
-func (m *publishedResults) tunedSetting(recipe, system string) (count, numProc string) {
-	if system == fourWorkers {
-		return "4", ""
-	}
-	for _, r := range m.Recipes {
-		if r.Name == recipe {
-			_, values, _ := strings.Cut(r.Searches[system].Setting, "=") // as in "workers=2, num_proc=4"
-			count, numProc, _ = strings.Cut(values, ", num_proc=")
-		}
-	}
-	return count, numProc
-}
-
-// settingsTable returns a Markdown table of the tuned PyTorch and Grain settings for each slow-storage benchmark.
-func (m *publishedResults) settingsTable() string {
-	table := tableHeader("Workload", "Storage", "PyTorch workers", "PyTorch `num_proc`", "Grain threads", "Grain `num_proc`", "Recipe")
-	for _, row := range stallRows {
-		workers, torchNumProc := m.tunedSetting(row.recipe, m.tunedPyTorch(row.recipe))
-		threads, grainNumProc := m.tunedSetting(row.recipe, "Grain")
-		table += tableRow(row.workload, row.storage, workers, torchNumProc, threads, grainNumProc, "`"+row.recipe+"`")
-	}
-	return table
-}
-
-// drawStallChart draws the README's bar chart of the time spent waiting for data.
-func (m *publishedResults) drawStallChart(*testing.T) (png, svg []byte, err error) {
+// drawStallChart draws the bar chart of the time spent waiting for data.
+func (m *publishedResults) drawStallChart() (png, svg []byte, err error) {
 	var bars []chart.Bar
 	for _, group := range []struct{ recipe, title, change string }{
 		{"wait-imagefolder-sshfs", "ImageFolder", "only the import changes"},
-		{"wait-own-sshfs", "Custom Dataset", "unmodified"},
 		{"wait-ahead-sshfs", "Custom Dataset", "code change: read_ahead"},
 		{"wait-tokens-sshfs", "Token files", "code change: use Loader"},
 	} {
@@ -222,5 +144,5 @@ func (m *publishedResults) drawStallChart(*testing.T) (png, svg []byte, err erro
 	}
 	return chart.Draw([]chart.Panel{{Bars: bars}}, 1, 740, 48+22*float64(len(bars)),
 		"Waiting for data on sshfs, 5 ms per request (shorter is better)",
-		"Total of 64 steps, with startup. Most images are tiny and padded. The peers' workers or threads are tuned.")
+		"Total of 64 steps, with startup. The images are tiny and padded. The peers' workers or threads are tuned.")
 }
