@@ -12,7 +12,7 @@ var (
 	coreRacePackages = regexp.MustCompile(`^\./(batch|loader|pinned|internal/(base|waiting)/.*)$`)
 	// timingSensitivePackages matches the packages whose tests have wall-clock deadlines, which are hard to meet
 	// under the race detector.
-	timingSensitivePackages = regexp.MustCompile(`/(bench|bench/suite|cmd/shardfeed|internal/storage/source(/.*)?|trainer/ranks/.*)$`)
+	timingSensitivePackages = regexp.MustCompile(`/(bench|bench/stress|bench/suite|cmd/shardfeed|internal/storage/source(/.*)?|trainer/ranks/.*)$`)
 )
 
 // withCgo is a prefix for a command that needs cgo.

@@ -6,6 +6,7 @@ import json
 import pickle
 import random
 from collections import UserList
+from collections.abc import Sequence
 from pathlib import Path
 
 import numpy as np
@@ -241,7 +242,7 @@ def test_image_options_object_survives_hydra_instantiate(is_by_column):
 def test_images_class_is_a_frozen_dataclass():
     images = Images((8, 12), flip=True)
     assert {images} == {pickle.loads(pickle.dumps(images)), dataclasses.replace(Images((8, 12)), flip=True)}
-    assert "Sequence[int]" in dataclasses.fields(Images)[0].type
+    assert Sequence[int] in dataclasses.fields(Images)[0].type.__args__
     assert "Sequence[int]" in str(inspect.signature(Images).parameters["size"].annotation)
     with pytest.raises(dataclasses.FrozenInstanceError):
         images.flip = False
