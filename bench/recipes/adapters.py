@@ -24,6 +24,7 @@ def torch_batches(
         batch_sampler=order,
         collate_fn=(lambda batch: batch) if batched else collate,
         num_workers=workers,
+        multiprocessing_context="fork" if workers else None,  # the Dataset cannot be pickled
         **options,
     )
 
