@@ -184,7 +184,8 @@ type Param struct {
 
 	isLoaded        bool   // whether Load has set this parameter's values
 	initialChecksum uint32 // checksum of the values that New has last initialized the parameter with
-	stateSlot       `json:"-"`
+	//lint:ignore U1000 package modelstate calls its method
+	stateSlot `json:"-"`
 }
 
 // stateSlot and importMark are aliases, so that the fields which embed them are unexported.

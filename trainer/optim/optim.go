@@ -64,6 +64,7 @@ type Run struct {
 
 // optimizerBase holds the state that SGD and AdamW keep between updates.
 type optimizerBase struct {
+	//lint:ignore U1000 package builtin calls its method
 	viewerLink
 	state map[string]trainer.Floats // state vectors by name, such as "momentum"; nil before the first update
 	norm  float64
