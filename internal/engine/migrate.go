@@ -8,6 +8,7 @@ import (
 	"github.com/shardfeed/shardfeed/internal/base/lazy"
 	"github.com/shardfeed/shardfeed/internal/engine/runstate"
 	"github.com/shardfeed/shardfeed/internal/engine/view"
+	"github.com/shardfeed/shardfeed/internal/rows/correction"
 	"github.com/shardfeed/shardfeed/sampler"
 )
 
@@ -35,14 +36,14 @@ func (r resumer) resumeOnCorrectedRows(c sampler.Cursor) (*samplingPlan, sampler
 
 // splitCorrections returns a correction if cursor c was saved for a program that now splits its dataset earlier, as the
 // error about overlapping splits advises.
-func (r resumer) splitCorrections(c sampler.Cursor) []string {
+func (r resumer) splitCorrections(c sampler.Cursor) []correction.Correction {
 	if r.set.HasStreams() || !r.canUseHistory(c) {
 		return nil
 	}
 	if saved, err := runstate.Parse(c.Order); err != nil || !saved.SplitsLaterThan(r.initialPlan.runState) {
 		return nil
 	}
-	return []string{"it was split after an operation that can repeat rows, and is now split first"}
+	return []correction.Correction{correction.SplitFirst}
 }
 
 // roundedSharesCorrection says why a cursor that roundedOrders.migrate has recognized was saved for different rows.

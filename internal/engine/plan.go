@@ -11,6 +11,7 @@ import (
 	"github.com/shardfeed/shardfeed/internal/engine/runstate"
 	"github.com/shardfeed/shardfeed/internal/engine/streamstate"
 	"github.com/shardfeed/shardfeed/internal/engine/view"
+	"github.com/shardfeed/shardfeed/internal/rows/correction"
 	"github.com/shardfeed/shardfeed/internal/rows/fingerprint"
 	"github.com/shardfeed/shardfeed/sampler"
 )
@@ -53,7 +54,7 @@ func (p *samplingPlan) forEpoch(epoch int) *samplingPlan {
 // setFingerprint sets the fingerprint that the plan's cursors record. sources is indexed by source ID.
 func (p *samplingPlan) setFingerprint(c Config, set *view.Set, sources []fingerprint.Source) {
 	p.files = fingerprint.Files{Sources: sources, Selection: view.HashSelection(c.Select), Meanings: set.Meanings()}
-	p.files.IsCorrected = len(fingerprint.CorrectionsAfterV13(set.Corrections())) > 0
+	p.files.IsCorrected = len(correction.Affecting(correction.V13, set.Corrections())) > 0
 	p.filesPrefix = p.files.Prefix()
 	// Without a prefix, the cursors would look like those from before the corrections. A mixture that needs no
 	// correction now may need one after a resumed run has changed its length or order.

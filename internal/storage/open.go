@@ -62,7 +62,7 @@ func Open(path string, opts Options) (*Table, error) {
 		t.footprint = lazy
 	}
 	if slices.ContainsFunc(rows.Columns(), schema.Column.Ragged) { // only if needed, because the loader retains the file list
-		t.loadHistograms = found.HistogramLoader(opts.Context)
+		t.loadHistograms = found.HistogramLoader(opts.Context, opts.Notes)
 	}
 	t.isRemote = found.IsRemote()
 	t.categories = cache.Categories(rows)
@@ -138,7 +138,7 @@ func findFilesFor(path string, opts *Options, mode openMode) (*discover.Found, e
 	discoverOpts.SkipBad = opts.SkipBad
 	found, err := discover.Find(opts.Context, path, discoverOpts)
 	if err == nil && found.Index != nil {
-		opts.WarnAboutIndexOptions(opts.Context, redact.Path(path), found.Index)
+		opts.WarnAboutIndexOptions(redact.Path(path), found.Index)
 		found.Index, err = opts.shareHashesWithIndex(redact.Path(path), opts.withTimeUnits(found.Index))
 	}
 	isLocalIndex := err == nil && found.Index != nil && !source.IsRemote(path)
@@ -225,10 +225,10 @@ func OpenPart(part format.Part, opts Options) (*Table, error) {
 	}
 	hashes, _ := opts.splitTypes()
 	part = opts.timeUnits().Part(hashes.Part(part))
-	rows, types, err := cache.DecodeInMemory(opts.Context, part, nil, opts.readOptions())
+	rows, types, err := cache.DecodeInMemory(opts.Context, opts.Notes, part, nil, opts.readOptions())
 	if needsFloat, ok := errors.AsType[*mapped.NeedsFloat](err); ok {
 		opts.Warn(floatConversionWarning(needsFloat.Columns))
-		rows, types, err = cache.DecodeInMemory(opts.Context, part, needsFloat.Columns, opts.readOptions())
+		rows, types, err = cache.DecodeInMemory(opts.Context, opts.Notes, part, needsFloat.Columns, opts.readOptions())
 	}
 	if err != nil {
 		return nil, err

@@ -9,6 +9,7 @@ import (
 	"github.com/shardfeed/shardfeed/internal/encoding/stablejson"
 	"github.com/shardfeed/shardfeed/internal/files/disk"
 	"github.com/shardfeed/shardfeed/internal/remote/redact"
+	"github.com/shardfeed/shardfeed/internal/rows/correction"
 	"github.com/shardfeed/shardfeed/internal/storage/cache"
 	"github.com/shardfeed/shardfeed/internal/storage/discover"
 	"github.com/shardfeed/shardfeed/internal/storage/format"
@@ -73,16 +74,16 @@ func (o *Options) inheritFromTrainingSplit(path string, found *discover.Found, m
 		return train.ReportUncompared(path, err, o.Warn)
 	}
 	if hasMatrix {
-		o.inherited.matrix = heldout.NewMatrix(o.Context, train.Training, preview, o.readOptions().Selection)
+		o.inherited.matrix = heldout.NewMatrix(o.Notes, train.Training, preview, o.readOptions().Selection)
 	}
 	if !comparesTypes || heldout.SharesFiles(found, train.Found) {
 		return nil
 	}
-	o.inherited.types, err = heldout.CompareTypes(o.Context, newSplit(path, found, *o), train.Training, preview, heldout.Options{
+	o.inherited.types, err = heldout.CompareTypes(newSplit(path, found, *o), train.Training, preview, heldout.Options{
 		Wanted:         o.cacheOptions().FormatOptions(&format.Format{}).Wanted,
 		Types:          o.Types,
 		Categories:     o.Categories,
-		Warn:           o.Warn,
+		Notes:          o.Notes,
 		KeepsTimeUnits: o.Whole && len(o.Matrices) == 0,
 		IsStreaming:    mode == forStream,
 		IsIndexing:     mode == forIndex,
@@ -236,9 +237,7 @@ func (t trainingSplit) categories(path string, found *discover.Found, opts Optio
 	if err != nil {
 		return nil, t.ReportUnknownCodes(path, err, opts.Warn)
 	}
-	for _, reason := range open.corrections() { // other training rows may mean other codes
-		format.NoteCorrection(opts.Context, reason)
-	}
+	opts.Notes.Correct(open.corrections()...) // other training rows may mean other codes
 	if t.isNewlyFound {
 		noteChangedCodes(path, found, inherited, open.Columns, opts)
 	}
@@ -286,7 +285,7 @@ func noteChangedCodes(path string, found *discover.Found, inherited map[string][
 	for column, names := range own {
 		training := inherited[column]
 		if n := min(len(names), len(training)); !slices.Equal(names[:n], training[:n]) {
-			format.NoteCorrection(opts.Context, "the categories now have the codes of the training split")
+			opts.Notes.Correct(correction.TrainingCodes)
 			return
 		}
 	}

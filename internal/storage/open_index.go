@@ -19,6 +19,7 @@ import (
 	"github.com/shardfeed/shardfeed/internal/storage/format/retype"
 	"github.com/shardfeed/shardfeed/internal/storage/index"
 	"github.com/shardfeed/shardfeed/internal/storage/mapped"
+	"github.com/shardfeed/shardfeed/internal/storage/note"
 	"github.com/shardfeed/shardfeed/internal/storage/source"
 )
 
@@ -78,20 +79,20 @@ func CacheOptionsForIndex(path string, x *index.Index, opts Options, r retype.Op
 
 // WarnAboutIndexOptions warns about options in o that have no effect on the index x, and about stored options that
 // had the wrong effect when x was built.
-func (o Options) WarnAboutIndexOptions(ctx context.Context, path string, x *index.Index) {
+func (o Options) WarnAboutIndexOptions(path string, x *index.Index) {
 	f, given, stored := all.Lookup(x.Format), o.cacheOptions().Format, x.Options.CSV
 	mayHaveCSVMetadata := f.Folder || f.ZippedFolder
 	if mayHaveCSVMetadata {
 		if !csv.Agree(given.CSV, stored) {
-			format.Warn(ctx, path+": ignoring the csv option: the index was built with different settings; "+
+			o.Notes.Warn(path + ": ignoring the csv option: the index was built with different settings; " +
 				"omit the option, or rebuild the index with the new value")
 		}
 		given.CSV = nil
 	}
 	given.Format = x.Format // the index fixes the format, so the warning must not suggest another one
-	f.WarnUnused(ctx, given, nil)
+	f.WarnUnused(o.Notes, given, nil)
 	for _, warning := range x.Outdated.OptionWarnings {
-		format.Warn(ctx, path+": "+warning)
+		o.Notes.Warn(path + ": " + warning)
 	}
 }
 
@@ -202,15 +203,11 @@ func noteFirstBlockCorrections(ctx context.Context, path string, x *index.Index,
 	if err != nil || first < 0 {
 		return err
 	}
-	quiet, warnings := format.CollectWarnings(partContext)
+	quiet, collected := o.Notes.Collect()
 	stop := errors.New("the first block has been decoded")
-	if err := parts[first].Read(quiet, func([]format.Column) error { return stop }); fault.IsTransient(err) {
+	if err := parts[first].Read(partContext, quiet, func([]format.Column) error { return stop }); fault.IsTransient(err) {
 		return err
 	}
-	for _, warning := range warnings() {
-		if reason, ok := format.CutCorrection(warning); ok {
-			format.NoteCorrection(ctx, reason)
-		}
-	}
+	o.Notes.Correct(note.Corrections(collected())...)
 	return nil
 }

@@ -9,6 +9,7 @@ import (
 	"github.com/shardfeed/shardfeed/internal/files/disk"
 	"github.com/shardfeed/shardfeed/internal/files/slashpath"
 	"github.com/shardfeed/shardfeed/internal/remote/redact"
+	"github.com/shardfeed/shardfeed/internal/rows/correction"
 	"github.com/shardfeed/shardfeed/internal/storage/cache/indexing"
 	"github.com/shardfeed/shardfeed/internal/storage/discover"
 	"github.com/shardfeed/shardfeed/internal/storage/index/scanlog"
@@ -61,7 +62,7 @@ func WriteIndex(path, file string, opts IndexOptions) (complete bool, err error)
 	if err := o.inheritFromTrainingSplit(path, found, forIndex); err != nil {
 		return false, err
 	}
-	job.Corrections = o.corrections()
+	job.Corrections = correction.Texts(o.corrections())
 	job.Format = found.Format
 	job.Files = found.Files
 	job.Options = retypedCacheOptions(found, o, o.retypeOptionsFor(found))
@@ -74,7 +75,7 @@ func WriteIndex(path, file string, opts IndexOptions) (complete bool, err error)
 			return false, err
 		}
 	}
-	if job.StoredLengths, err = discover.Histograms(o.Context, found.ArrowFiles()); err != nil {
+	if job.StoredLengths, err = discover.Histograms(o.Context, o.Notes, found.ArrowFiles()); err != nil {
 		return false, err
 	}
 	if complete, err = job.Run(o.Context); err != nil && !strings.HasPrefix(err.Error(), "shards: ") {

@@ -27,7 +27,7 @@ func openReader(path string, found *discover.Found, opts *Options) (mapped.Reade
 		return nil, err
 	}
 	types, _ := cache.TypesOf(rows) // they may differ from the types of the first rows
-	hasChanged, err := opts.inherited.types.Widen(opts.Context, types)
+	hasChanged, err := opts.inherited.types.Widen(types)
 	if err == nil && !hasChanged {
 		return rows, nil
 	} else if err = errors.Join(err, rows.Close()); err != nil {
@@ -71,7 +71,7 @@ func openRetyped(path string, found *discover.Found, opts Options, r retype.Opti
 		if err := checkShards(path, found, opts); err != nil {
 			return nil, err
 		}
-		if f, files, err = discover.DetectFormat(opts.Context, path, files, o.Format); err != nil {
+		if f, files, err = discover.DetectFormat(opts.Context, opts.Notes, path, files, o.Format); err != nil {
 			return nil, err
 		}
 	}
@@ -83,7 +83,9 @@ func checkShards(path string, found *discover.Found, opts Options) error {
 	if index, err := found.Manifests.ForFile(found.Shards[0]); index == nil && !opts.Checksums {
 		return err
 	}
-	rows, err := mapOrDecode(path, found, Options{Context: opts.Context, Cache: opts.Cache, Warn: opts.Warn, Checksums: opts.Checksums, Nulls: true})
+	rows, err := mapOrDecode(path, found, Options{
+		Context: opts.Context, Cache: opts.Cache, Warn: opts.Warn, Notes: opts.Notes, Checksums: opts.Checksums, Nulls: true,
+	})
 	if err != nil {
 		return err
 	}
@@ -126,7 +128,7 @@ func mapOrDecode(path string, found *discover.Found, opts Options) (mapped.Reade
 	if index, _ := found.Manifests.ForFile(names[0]); index != nil && index.Version == manifest.VersionPlain && !errors.Is(err, mapped.ErrMixedTypes) {
 		return nil, err
 	}
-	f, files, err := discover.DetectFormat(opts.Context, path, found.Files, opts.cacheOptions().Format)
+	f, files, err := discover.DetectFormat(opts.Context, opts.Notes, path, found.Files, opts.cacheOptions().Format)
 	if err != nil {
 		return nil, err
 	}

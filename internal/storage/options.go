@@ -12,12 +12,14 @@ import (
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/encoding/stabletext"
 	"github.com/shardfeed/shardfeed/internal/remote/redact"
+	"github.com/shardfeed/shardfeed/internal/rows/correction"
 	"github.com/shardfeed/shardfeed/internal/rows/skipping"
 	"github.com/shardfeed/shardfeed/internal/storage/cache"
 	"github.com/shardfeed/shardfeed/internal/storage/columns/schema"
 	"github.com/shardfeed/shardfeed/internal/storage/discover"
 	"github.com/shardfeed/shardfeed/internal/storage/format"
 	"github.com/shardfeed/shardfeed/internal/storage/mapped"
+	"github.com/shardfeed/shardfeed/internal/storage/note"
 	"github.com/shardfeed/shardfeed/internal/storage/source"
 	"github.com/shardfeed/shardfeed/internal/storage/source/progress"
 )
@@ -82,11 +84,17 @@ type Options struct {
 	Progress      func(Progress)
 	Stalled       func(p Progress, over bool)
 	Warn          func(string)
+	// Notes receives the notes about the dataset. WithDefaults sets it to a sink that passes the warnings to Warn.
+	Notes note.Sink
+	// IsReopened says that the caller has opened the dataset before, so that the warning about its bad rows is omitted.
+	IsReopened bool
+	// DeferredTypes lists the values in Types that the caller converts to. There is no warning if they have no effect.
+	DeferredTypes []string
 
-	corrections func() []string    // see logCorrections
-	exemptions  *schema.Exemptions // see findFixedLists
-	inherited   inheritance        // see inheritFromTrainingSplit
-	run         string             // see joinRunIfModTimeUnknown
+	corrections func() []correction.Correction // see logCorrections
+	exemptions  *schema.Exemptions             // see findFixedLists
+	inherited   inheritance                    // see inheritFromTrainingSplit
+	run         string                         // see joinRunIfModTimeUnknown
 }
 
 // Progress reports how much of a dataset has been decoded.
@@ -102,32 +110,28 @@ type Progress struct {
 	Elapsed           time.Duration
 }
 
-// WithDefaults returns a copy of o with defaults for a nil Context, Warn or Unread. It also attaches Warn and Timeout
-// to the context.
+// WithDefaults returns a copy of o with defaults for a nil Context, Warn or Unread. It also sets Notes, and attaches
+// Timeout to the context.
 func (o Options) WithDefaults() Options {
 	if o.Warn == nil {
 		o.Warn = func(message string) { slog.Warn(message) }
 	}
-	warn := o.Warn
-	o.Warn = func(message string) {
-		if _, isCorrection := format.CutCorrection(message); !isCorrection {
-			warn(message)
-		}
-	}
+	o.Notes = note.Show(o.Warn)
 	if o.Unread == nil {
 		o.Unread = func(string) {}
 	}
 	if o.Context == nil {
 		o.Context = context.Background()
 	}
-	o.Context = format.WithWarn(o.Context, o.Warn)
 	o.Context = source.WithTimeout(o.Context, o.Timeout)
 	return o
 }
 
 // DiscoverOptions returns the subset of o that determines which files are read.
 func (o Options) DiscoverOptions() discover.Options {
-	return discover.Options{Split: o.Split, Config: o.Config, Format: o.cacheOptions().Format, Unread: o.Unread, Snapshot: o.Snapshot, Columns: o.Columns}
+	return discover.Options{
+		Split: o.Split, Config: o.Config, Format: o.cacheOptions().Format, Unread: o.Unread, Notes: o.Notes, Snapshot: o.Snapshot, Columns: o.Columns,
+	}
 }
 
 // CacheOptionsFor is like cacheOptions, but adds the settings that depend on the discovered files, such as row counts
@@ -184,15 +188,12 @@ func (o Options) readOptions() mapped.Options {
 			Nulls:       o.Nulls,
 			Whole:       o.Whole,
 		},
-		Checksums: o.Checksums,
-		Alloc:     o.Alloc,
-		Types:     o.Types,
-		Coded:     slices.Sorted(maps.Keys(hashes)),
-		Warn: func(messages []string) {
-			for _, message := range messages {
-				o.Warn(message)
-			}
-		},
+		Checksums:     o.Checksums,
+		Alloc:         o.Alloc,
+		Types:         o.Types,
+		Coded:         slices.Sorted(maps.Keys(hashes)),
+		Notes:         o.Notes,
+		DeferredTypes: o.DeferredTypes,
 	}
 }
 
@@ -230,7 +231,8 @@ func (o Options) cacheOptions() cache.Options {
 		CopyFiles:     o.CopyFiles,
 		KeepDownloads: o.KeepDownloads,
 		Skipped:       skipping.OrWarn(o.Skipped, o.Warn),
-		Warn:          o.Warn,
+		Notes:         o.Notes,
+		IsReopened:    o.IsReopened,
 		Progress: func(p progress.Report) {
 			if o.Progress != nil {
 				o.Progress(Progress(p))
@@ -259,20 +261,19 @@ func (o *Options) startProgressMonitor(path string) (finishOpen func()) {
 	return m.MarkOpened
 }
 
-// logCorrections makes o.corrections return the sorted corrections (see format.NoteCorrection) of the dataset
-// that is being opened. See format.NoteCorrection. o must have its defaults.
+// logCorrections makes o.corrections return the sorted corrections of the dataset that is being opened. o must have its
+// defaults.
 func (o *Options) logCorrections() {
-	log, reasons := format.CollectWarnings(o.Context)
-	warn := o.Warn
-	o.corrections = reasons
-	o.Warn = func(message string) {
-		if reason, isCorrection := format.CutCorrection(message); isCorrection {
-			format.Warn(log, reason)
+	user := o.Notes
+	corrections, collected := user.Collect()
+	o.corrections = func() []correction.Correction { return note.Corrections(collected()) }
+	o.Notes = user.Redirect(func(n note.Note) {
+		if n.Kind == note.KindCorrection {
+			corrections.Add(n)
 		} else {
-			warn(message)
+			user.Add(n)
 		}
-	}
-	o.Context = format.WithWarn(o.Context, o.Warn)
+	})
 }
 
 // describe formats the nonzero options that affect the rows, as space-separated Name=value pairs. Fields added to
@@ -286,6 +287,7 @@ func (o Options) describe() string {
 	o.Lists = nil
 	o.Snapshot = nil
 	o.Timeout = 0
+	o.Notes, o.IsReopened, o.DeferredTypes = note.Discard, false, nil
 	var set []string
 	for field, value := range reflect.ValueOf(o).Fields() {
 		switch value.Kind() {

@@ -8,7 +8,7 @@ import (
 	"slices"
 
 	"github.com/shardfeed/shardfeed/internal/base/fault"
-	"github.com/shardfeed/shardfeed/internal/rows/traits"
+	"github.com/shardfeed/shardfeed/internal/rows/correction"
 	"github.com/shardfeed/shardfeed/internal/storage/columns/histogram"
 	"github.com/shardfeed/shardfeed/internal/storage/discover"
 	"github.com/shardfeed/shardfeed/internal/storage/mapped"
@@ -111,7 +111,7 @@ func (t *Table) findFixedLists(opts Options) error {
 	t.traits.FixedLists = lists.Fixed(opts.sequenceColumns())
 	for _, name := range t.traits.SparedLists(opts.MaxLength) {
 		opts.exemptions.Add(name)
-		t.traits.Corrections = append(slices.Clip(t.traits.Corrections), traits.SparedListCorrection(name))
+		t.traits.Corrections = append(slices.Clip(t.traits.Corrections), correction.SparedList.With(name))
 	}
 	return nil
 }

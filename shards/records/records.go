@@ -27,6 +27,7 @@ import (
 	"github.com/shardfeed/shardfeed/internal/storage/format"
 	arrowfile "github.com/shardfeed/shardfeed/internal/storage/format/arrow"
 	"github.com/shardfeed/shardfeed/internal/storage/mapped"
+	"github.com/shardfeed/shardfeed/internal/storage/note"
 	"github.com/shardfeed/shardfeed/shards"
 )
 
@@ -42,7 +43,7 @@ func Open(records []arrow.Record, opts shards.Options) (*shards.Table, error) {
 				i, record.Schema().Fields(), records[0].Schema().Fields())
 		}
 	}
-	part, err := arrowfile.PartFromRecords(context.Background(), "records", records)
+	part, err := arrowfile.PartFromRecords(context.Background(), note.Discard, "records", records)
 	if err != nil {
 		return nil, fmt.Errorf("records: %w", err)
 	}
@@ -56,7 +57,7 @@ func Open(records []arrow.Record, opts shards.Options) (*shards.Table, error) {
 // it is an error. Until OpenIPC returns, it needs memory for two to three copies of the rows. For a large result, write
 // the stream to a file named *.arrow instead, and open it with [shards.Open], which memory-maps the file.
 func OpenIPC(r io.Reader, opts shards.Options) (*shards.Table, error) {
-	part, err := arrowfile.PartFromStream(cmp.Or(opts.Context, context.Background()), "IPC stream", r)
+	part, err := arrowfile.PartFromStream(cmp.Or(opts.Context, context.Background()), note.Discard, "IPC stream", r)
 	if err != nil {
 		return nil, fmt.Errorf("records: failed to read the IPC stream: %w", err)
 	}

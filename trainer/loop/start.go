@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io/fs"
 
+	"github.com/shardfeed/shardfeed/internal/rows/correction"
 	"github.com/shardfeed/shardfeed/internal/rows/fingerprint"
 	"github.com/shardfeed/shardfeed/sampler"
 	"github.com/shardfeed/shardfeed/trainer/checkpoint"
@@ -57,8 +58,8 @@ func FindStart(dir string, order sampler.Distributed) (Start, error) {
 // samplerResumer implements Resumer using only a sampler, for datasets that are not pipelines.
 type samplerResumer struct {
 	order       sampler.Distributed
-	files       fingerprint.Files // known only for a shards.Table
-	corrections []string          // see traits.Traits
+	files       fingerprint.Files       // known only for a shards.Table
+	corrections []correction.Correction // see traits.Traits
 }
 
 func (p samplerResumer) Sampler() sampler.Distributed { return p.order }
@@ -76,8 +77,8 @@ func (p samplerResumer) Resume(saved sampler.Cursor) (epoch, skip int, err error
 		return 0, 0, fmt.Errorf("the files of Run.Data have changed since the checkpoint was saved (%s); "+
 			"restore the original files, or open the new ones as a pipeline with Config.AllowChanges", mismatch)
 	}
-	if correction := fingerprint.OutdatedBy(saved.Order, p.corrections); correction != "" {
-		return 0, 0, fmt.Errorf("%s; to continue on the corrected dataset, open it as a pipeline with Config.AllowChanges", correction)
+	if outdated := fingerprint.OutdatedBy(saved.Order, p.corrections); outdated != "" {
+		return 0, 0, fmt.Errorf("%s; to continue on the corrected dataset, open it as a pipeline with Config.AllowChanges", outdated)
 	}
 	at, err := p.order.Resume(saved)
 	return at.Epoch, at.Step, err

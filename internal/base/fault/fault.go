@@ -35,6 +35,9 @@ var ErrWarned = errors.New("part of a data file could not be read and was skippe
 // ErrIncomplete indicates that a sample in an archive is missing a required file or field.
 var ErrIncomplete = errors.New("a sample in the archive is missing a required file or field")
 
+// ErrNoColumn indicates that a file lacks a column that was requested by name.
+var ErrNoColumn = errors.New("the file has no column")
+
 // Error attaches a Kind to an error, without changing its message.
 type Error struct {
 	Kind   Kind

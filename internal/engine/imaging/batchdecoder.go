@@ -8,6 +8,7 @@ import (
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/base/fault"
 	"github.com/shardfeed/shardfeed/internal/images"
+	"github.com/shardfeed/shardfeed/internal/rows/correction"
 	"github.com/shardfeed/shardfeed/internal/storage"
 )
 
@@ -29,7 +30,7 @@ type BatchDecoder struct {
 	// Columns describes the batches after Decode.
 	Columns []storage.Column
 	// Corrections lists the corrections that affect the decoded values. See migrate.go.
-	Corrections []string
+	Corrections []correction.Correction
 
 	aligner    *aligner                 // aligns the crops of a row's images; nil without geometric transforms
 	checkMasks func(files *batch.Batch) // warns if a segmentation mask is decoded like an ordinary image
@@ -62,7 +63,7 @@ func NewBatchDecoder(cfg Config, columns []storage.Column) (*BatchDecoder, error
 		b.aligner.warnAboutSpatialColumns(columns)
 	}
 	if len(cfg.Images.withMasksFollowingImage(columns).followers) > 0 {
-		b.Corrections = append(b.Corrections, "a mask without its own options is now resized, cropped and flipped with its image")
+		b.Corrections = append(b.Corrections, correction.MaskFollowsImage)
 	}
 	if cfg.Whole { // there is nothing to decode, so the columns stay as they are
 		b.checkMasks = warnAboutUndecodedMasks(columns, decoders, cfg.Images.Columns, warnings)
@@ -70,7 +71,7 @@ func NewBatchDecoder(cfg Config, columns []storage.Column) (*BatchDecoder, error
 		if isCorrected, err := hasCorrectedMaskRows(cfg, columns, decoders); err != nil {
 			return nil, err
 		} else if isCorrected {
-			b.Corrections = append(b.Corrections, masksCorrection)
+			b.Corrections = append(b.Corrections, correction.MaskLabels)
 		}
 		return b, nil
 	}
@@ -112,7 +113,7 @@ func (b *BatchDecoder) addDecoders(cfg Config, columns []storage.Column, decoder
 		*group = append(*group, d)
 	}
 	if len(recognizedMasks) > 0 {
-		b.Corrections = append(b.Corrections, masksCorrection)
+		b.Corrections = append(b.Corrections, correction.MaskLabels)
 	}
 	b.checkMasks = newMaskCheck(others, cfg.Images.Columns, warnings)
 	// Masks are decoded first, because they need the size from their image's file, which decoding replaces.

@@ -34,9 +34,6 @@ func asLabels(d images.Decoder, own Options) images.Decoder {
 	return d
 }
 
-// masksCorrection is the element of BatchDecoder.Corrections for the masks that are recognized by name and channels.
-const masksCorrection = "a column of segmentation masks is now read as labels instead of colors"
-
 // withMasksFollowingImage returns options in which the masks without an entry in o.Columns get the size, crop and flip
 // of the primary image's entry. The top-level options would leave them behind.
 func (o Options) withMasksFollowingImage(columns []storage.Column) Options {

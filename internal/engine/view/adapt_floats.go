@@ -2,6 +2,8 @@ package view
 
 import (
 	"fmt"
+	"maps"
+	"slices"
 
 	"github.com/shardfeed/shardfeed/batch"
 	rowtraits "github.com/shardfeed/shardfeed/internal/rows/traits"
@@ -22,28 +24,14 @@ func openWithFloatConversion(opts storage.Options, mode ReadMode, open func(stor
 	if isCopied := mode == Copied || mode == Bucketed; !isCopied || opts.Whole {
 		return open(opts)
 	}
-	suppressFloatWarnings(&opts)
+	if opts.Warn != nil { // if a column is not converted after all, warnUnconvertedFloats issues the warning
+		opts.DeferredTypes = slices.Collect(maps.Keys(floatTypes))
+	}
 	s, err := open(opts)
 	if err == nil {
 		s.table.requestedTypes = opts.Types
 	}
 	return s, err
-}
-
-// suppressFloatWarnings wraps opts.Warn to drop warnings that a requested floating-point type was ignored, because the
-// column may still be converted later. If it is not, warnUnconvertedFloats issues the warning.
-func suppressFloatWarnings(opts *storage.Options) {
-	warn, types := opts.Warn, opts.Types
-	if warn == nil {
-		return
-	}
-	opts.Warn = func(message string) {
-		var column string
-		_, err := fmt.Sscanf(message, rowtraits.IgnoredTypeWarning, &column)
-		if isDeferred := err == nil && floatTypes[types[column]] != 0; !isDeferred {
-			warn(message)
-		}
-	}
 }
 
 // markForFloatConversion marks the named column for conversion to floating point in each source whose Options.Types

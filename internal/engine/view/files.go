@@ -7,7 +7,6 @@ import (
 	"sync/atomic"
 
 	"github.com/shardfeed/shardfeed/internal/remote/redact"
-	"github.com/shardfeed/shardfeed/internal/rows/skipping"
 	"github.com/shardfeed/shardfeed/internal/storage"
 )
 
@@ -56,7 +55,7 @@ func newFileTable(path string, opts storage.Options, mode ReadMode) *sourceTable
 	var wasOpened atomic.Bool
 	open := func(opts storage.Options) (Table, error) {
 		if wasOpened.Swap(true) {
-			opts.Warn = skipping.WithoutCachedWarning(opts.Warn)
+			opts.IsReopened = true
 		}
 		files, err := storage.Open(path, opts)
 		if err != nil {

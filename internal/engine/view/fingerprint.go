@@ -6,8 +6,8 @@ import (
 	"slices"
 	"time"
 
+	"github.com/shardfeed/shardfeed/internal/rows/correction"
 	"github.com/shardfeed/shardfeed/internal/rows/fingerprint"
-	rowtraits "github.com/shardfeed/shardfeed/internal/rows/traits"
 )
 
 // Fingerprint returns the fingerprint of the set's files, which is zero if it has none. The first call reads excerpts
@@ -83,25 +83,26 @@ func (t *sourceTable) readTimeUnits() map[string]time.Duration {
 }
 
 // SetImageCorrections records the corrections that affect how the set's images are decoded.
-func (s *Set) SetImageCorrections(corrections []string) { s.imageCorrections = corrections }
+func (s *Set) SetImageCorrections(corrections []correction.Correction) {
+	s.imageCorrections = corrections
+}
 
 // Corrections returns the Traits.Corrections of all tables and streams of the set, and those of its operations and images.
-func (s *Set) Corrections() []string {
+func (s *Set) Corrections() []correction.Correction {
 	all := slices.Clone(s.imageCorrections)
 	for _, t := range s.tables() {
 		all = append(all, t.corrections()...)
 		if t.hasCorrectedSpans {
-			all = append(all, "packing now leaves out padding, and separates the sequences within a stored row")
+			all = append(all, correction.PackedPadding)
 		}
 		if t.hasReorderedMatrix {
-			all = append(all, "the columns of a matrix now have the order of the first source")
+			all = append(all, correction.FirstSourceMatrixOrder)
 		}
 	}
 	if len(s.findNodes(func(node *Set) bool { return node.hasFineWeights })) > 0 {
-		all = append(all, "a small weight of a mixture was rounded by more than 1%, and now gets its share")
+		all = append(all, correction.SmallWeight)
 	}
-	slices.Sort(all)
-	return slices.Compact(all)
+	return correction.Sorted(all)
 }
 
 // HasMixture reports whether s or one of its inputs is a mixture.
@@ -110,12 +111,12 @@ func (s *Set) HasMixture() bool {
 }
 
 // corrections returns the Traits.Corrections that affect the batches. Packed rows don't contain the fixed lists.
-func (t *sourceTable) corrections() []string {
+func (t *sourceTable) corrections() []correction.Correction {
 	traits := t.fileTraits()
 	all := slices.Clone(traits.Corrections)
 	if t.readMode.isPacked() && !t.isTransformed() {
 		for column := range traits.FixedLists {
-			all = slices.DeleteFunc(all, func(reason string) bool { return reason == rowtraits.SparedListCorrection(column) })
+			all = slices.DeleteFunc(all, func(c correction.Correction) bool { return c == correction.SparedList.With(column) })
 		}
 	}
 	return all

@@ -7,6 +7,7 @@ import (
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/engine/groups"
+	"github.com/shardfeed/shardfeed/internal/rows/correction"
 	"github.com/shardfeed/shardfeed/internal/rows/fingerprint"
 	"github.com/shardfeed/shardfeed/sampler"
 )
@@ -57,7 +58,7 @@ type Set struct {
 	names           []string  // the name of each child, or nil
 	requestedLength int       // the epoch length that was passed to Mix, which may be 0
 
-	imageCorrections []string // see SetImageCorrections
+	imageCorrections []correction.Correction // see SetImageCorrections
 
 	fingerprintOnce sync.Once
 	fingerprint     fingerprint.Dataset // see Fingerprint

@@ -16,7 +16,6 @@ import (
 )
 
 // ErrKept is wrapped by Rename's error if the file system cannot move the files. The files are left in place.
-// Python's _writing/job.py looks for the text "the written files are kept", and removes the files if it is absent.
 var ErrKept = errors.New("the output is incomplete, but the written files are kept")
 
 // rename is disk.Rename. Tests replace it.

@@ -34,7 +34,7 @@ const (
 type Files struct {
 	Sources     []Source  // indexed by the source's ID in the run
 	Selection   string    // a hash of pipeline.Config.Select, or "" if that is nil
-	IsCorrected bool      // whether the sources have any of CorrectionsAfterV13
+	IsCorrected bool      // whether the sources have a correction that affects v0.13.0
 	Meanings    []Meaning // the meanings of the time columns and matrices; nil if they are unknown
 }
 

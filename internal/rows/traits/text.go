@@ -26,7 +26,3 @@ func TextFloat32(x float64) (_ float32, ok bool) {
 	x, err := strconv.ParseFloat(strconv.FormatFloat(x, 'e', -1, 64), 32)
 	return float32(x), err == nil
 }
-
-// IgnoredTypeWarning is the format string that starts the warning issued when a table cannot apply Options.Types to a
-// column. A pipeline recognizes that warning, because it may convert the column itself.
-const IgnoredTypeWarning = "Options.Types has no effect on column %q"

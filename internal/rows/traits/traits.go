@@ -9,6 +9,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/shardfeed/shardfeed/internal/rows/correction"
 	"github.com/shardfeed/shardfeed/internal/rows/fingerprint"
 )
 
@@ -38,8 +39,8 @@ type Traits struct {
 	HasUnknownTime bool
 	// Files lists the files of the table, for the fingerprint in a saved position. It is nil for data without files.
 	Files *fingerprint.Listing
-	// Corrections lists the corrections that affect the rows or labels (see format.NoteCorrection). It is usually nil.
-	Corrections []string
+	// Corrections lists the corrections that affect the rows or labels. It is usually nil.
+	Corrections []correction.Correction
 	// FixedLists has the length of each list column that contains vectors, such as embeddings, rather than sequences.
 	// It is set only with Options.MaxLength or Options.PadMultiple, which don't apply to those columns.
 	FixedLists map[string]int
@@ -91,11 +92,6 @@ func (t Traits) SparesList(column string, maxLength int) bool {
 // SparedLists returns the sorted columns for which SparesList is true.
 func (t Traits) SparedLists(maxLength int) []string {
 	return slices.DeleteFunc(slices.Sorted(maps.Keys(t.FixedLists)), func(name string) bool { return !t.SparesList(name, maxLength) })
-}
-
-// SparedListCorrection returns the entry of Traits.Corrections for a column in Traits.SparedLists.
-func SparedListCorrection(column string) string {
-	return `the lists in column "` + column + `" have a fixed length, and are no longer truncated`
 }
 
 // SameSource reports whether t and other describe the same source. Each source allocates a separate Units map, so the

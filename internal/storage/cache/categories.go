@@ -9,8 +9,10 @@ import (
 	"strings"
 	"sync"
 
+	"github.com/shardfeed/shardfeed/internal/rows/correction"
 	"github.com/shardfeed/shardfeed/internal/storage/format"
 	"github.com/shardfeed/shardfeed/internal/storage/format/retype"
+	"github.com/shardfeed/shardfeed/internal/storage/note"
 )
 
 // collectCategories adds the category names of each part to all, and then calls visit for that part, possibly from several
@@ -48,7 +50,7 @@ func (s *scan) collectCategories(ctx context.Context, all *retype.Collector, vis
 
 // findCategories returns the category names of each categorical column, in the order of their codes. Names declared
 // by the user or by the file's metadata come first, followed by the remaining names in sorted order.
-func (s *scan) findCategories(ctx context.Context, r retype.Options) (map[string][]string, error) {
+func (s *scan) findCategories(ctx context.Context, notes note.Sink, r retype.Options) (map[string][]string, error) {
 	var mu sync.Mutex
 	found, all, hasLists := retype.NewCollector(r), maps.Clone(r.Categories), map[string]bool{}
 	spelling := format.Verbatim
@@ -72,21 +74,21 @@ func (s *scan) findCategories(ctx context.Context, r retype.Options) (map[string
 	}
 	for _, column := range slices.Sorted(maps.Keys(all)) {
 		if _, exists := firstPart[column]; !exists {
-			format.Warn(ctx, fmt.Sprintf("Options.Types has no effect: there is no column %q", column))
+			notes.Warnf("Options.Types has no effect: there is no column %q", column)
 		}
 		known := all[column]
 		undeclared, changesCodes := found.Undeclared(column, known, spelling)
 		if changesCodes {
-			format.NoteCorrection(ctx, "CSV cells such as 12.0 and True now have the categories of 12 and true")
+			notes.Correct(correction.CSVCategories)
 		}
 		if hasLists[column] { // a list gets no code, so that reading the column fails
 			undeclared = slices.DeleteFunc(undeclared, func(name string) bool { return strings.HasPrefix(name, "[") })
 		}
 		all[column] = slices.Concat(known, undeclared)
 		if len(r.Categories[column]) > 0 && len(undeclared) > 0 {
-			format.Warn(ctx, fmt.Sprintf("%s: column %q has categories that are not in the training split or the "+
+			notes.Warnf("%s: column %q has categories that are not in the training split or the "+
 				"specified list, such as %q; they are assigned codes starting at %d",
-				s.path, column, undeclared[:min(len(undeclared), 5)], len(known)))
+				s.path, column, undeclared[:min(len(undeclared), 5)], len(known))
 		}
 	}
 	return all, nil

@@ -16,6 +16,7 @@ import (
 	"github.com/shardfeed/shardfeed/internal/storage/cache/decode"
 	"github.com/shardfeed/shardfeed/internal/storage/format"
 	"github.com/shardfeed/shardfeed/internal/storage/index/scanlog"
+	"github.com/shardfeed/shardfeed/internal/storage/note"
 	"github.com/shardfeed/shardfeed/internal/waiting/timing"
 )
 
@@ -32,7 +33,7 @@ type chunkCount struct {
 	PartSchemas [][]int `json:",omitempty"`
 	PartTypes   string  `json:",omitempty"`
 	// Warnings holds the warnings that are repeated whenever the dataset is opened, even if this chunk is never loaded.
-	Warnings []string `json:",omitempty"`
+	Warnings []note.Note `json:",omitempty"`
 	// SplitKeys holds the results of format.Part.SplitKeys.
 	SplitKeys []string `json:",omitempty"`
 
@@ -229,7 +230,7 @@ func (s *scan) countInto(ctx context.Context, i int, dir string, rows *atomic.In
 	}
 	part := parts.Join(concurrency, onPartDone, func(columns [][]format.Column) { partSchemas = columns })
 	var bad sync.Map
-	ctx = format.WithSkipObserver(ctx, func(row *format.RowError) { bad.Store(row.Error(), true) })
+	d.Skipped = func(row error) { bad.Store(row.Error(), true) }
 	if err := d.Run(ctx, part, rows); err != nil {
 		return nil, err
 	}
@@ -237,7 +238,7 @@ func (s *scan) countInto(ctx context.Context, i int, dir string, rows *atomic.In
 		c.Bad++
 	}
 	c.Shards, c.Nested = d.Shards, s.sawNested.Load()
-	c.Warnings = format.NeededAtOpen(d.Warnings)
+	c.Warnings = note.NeededAtOpen(d.Warnings)
 	c.SplitKeys = parts.SplitKeys()
 	if err := s.putPartSchemas(c, partSchemas); err != nil {
 		return nil, err

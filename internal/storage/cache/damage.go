@@ -21,8 +21,8 @@ func allChunksSatisfy(entryDir string, chunks []chunkInfo, test func(dir string)
 // file, so it is shown only once.
 func (d *dataset) warnIfCorrupt(err error) {
 	if errors.Is(err, cachedir.ErrDamaged) {
-		d.warn([]string{fmt.Sprintf("%s: cache entry %s contains corrupt files, which will be rebuilt from the source; "+
-			"unless the machine crashed recently, check the disk for errors", d.path, d.dir)})
+		d.notes.Warnf("%s: cache entry %s contains corrupt files, which will be rebuilt from the source; "+
+			"unless the machine crashed recently, check the disk for errors", d.path, d.dir)
 	}
 }
 

@@ -25,6 +25,7 @@ import (
 	"github.com/shardfeed/shardfeed/internal/storage/index/manifest"
 	"github.com/shardfeed/shardfeed/internal/storage/index/scanlog"
 	"github.com/shardfeed/shardfeed/internal/storage/mapped"
+	"github.com/shardfeed/shardfeed/internal/storage/note"
 	"github.com/shardfeed/shardfeed/internal/storage/source"
 	"github.com/shardfeed/shardfeed/internal/storage/source/progress"
 )
@@ -65,7 +66,7 @@ type dataset struct {
 	salt        string        // mixed into the chunk keys if there is an index
 
 	report        func(progress.Report)
-	warn          func(messages []string)
+	notes         note.Sink      // opts.Notes, without repetitions
 	createEntry   func() error   // creates dir and records the source path in it
 	folder        *source.Folder // set if the dataset is a folder whose files are read in place
 	sawNested     atomic.Bool    // whether a JSON object or null was seen; see format.Mode.Nested
@@ -88,9 +89,9 @@ type metadata struct {
 	Wanted     format.Wanted `json:"wanted,omitempty"`
 	// Warnings holds the warnings from opening the files, and any header mismatches found while counting rows.
 	// Warnings from decoding are stored with each chunk instead.
-	Warnings []string `json:"warnings,omitempty"`
+	Warnings []note.Note `json:"warnings,omitempty"`
 	// Doubts holds the doubts that arose from comparing the contents of all files.
-	Doubts []format.Doubt `json:"doubts,omitempty"`
+	Doubts []note.Doubt `json:"doubts,omitempty"`
 	// Categories maps each categorical column to its category names.
 	Categories map[string][]string `json:"categories,omitempty"`
 	// Counted is true if the files had to be read to count their rows. Programs read these datasets in random order
@@ -135,7 +136,7 @@ type chunkInfo struct {
 // newDataset computes the cache keys and the cache entry path for the input files. The caller must call load before
 // using the result.
 func newDataset(ctx context.Context, in input, opts Options, plan *format.Plan) (_ *dataset, err error) {
-	d := &dataset{input: in, ctx: ctx, opts: opts, wanted: opts.Format.Wanted, report: opts.Progress, warn: LimitWarnings(opts.Warn)}
+	d := &dataset{input: in, ctx: ctx, opts: opts, wanted: opts.Format.Wanted, report: opts.Progress, notes: note.Limit(opts.Notes)}
 	d.opts.mode = format.Mode{Whole: opts.Read.WholeColumns(), Nested: &d.sawNested, Plan: plan, Skip: opts.mode.Skip}
 	d.opts.mode.Categories = slices.Collect(maps.Keys(opts.Retype.Categories))
 	if d.root, err = cachedir.Root(opts.Dir); err != nil {
@@ -337,7 +338,7 @@ func (d *dataset) writeMetadata(ctx context.Context, types []format.Column) erro
 			return err
 		}
 	}
-	empty := format.Part{Read: func(context.Context, func([]format.Column) error) error { return nil }}
+	empty := format.Part{Read: func(context.Context, note.Sink, func([]format.Column) error) error { return nil }}
 	if err := (&decode.Decoder{Dir: d.columnsDir(), Types: types, Wanted: d.wanted}).Run(ctx, empty, new(atomic.Int64)); err != nil {
 		return err
 	}
@@ -367,7 +368,7 @@ func (d *dataset) open(chunks []chunkInfo, opts mapped.Options) (*mapped.Table, 
 		if err != nil {
 			return nil, err
 		}
-		d.warn(warnings)
+		d.notes.Add(warnings...)
 		if file, err := d.referencedFile(p); err != nil {
 			i := slices.IndexFunc(d.meta.Chunks, func(other chunkInfo) bool { return other.Dir == p.Dir })
 			return nil, fmt.Errorf("shards: %w", d.wrapIfLost(context.WithoutCancel(d.ctx), i, err))
@@ -383,7 +384,7 @@ func (d *dataset) open(chunks []chunkInfo, opts mapped.Options) (*mapped.Table, 
 			files.Names = append(files.Names, slashpath.Join(dir, mapped.ShardName(k)))
 		}
 	}
-	opts.Warn = d.warn
+	opts.Notes = d.notes
 	return mapped.Open(d.ctx, files, opts)
 }
 

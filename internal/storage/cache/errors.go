@@ -13,6 +13,7 @@ import (
 	"github.com/shardfeed/shardfeed/internal/storage/format"
 	"github.com/shardfeed/shardfeed/internal/storage/format/ipcfile"
 	"github.com/shardfeed/shardfeed/internal/storage/index/manifest"
+	"github.com/shardfeed/shardfeed/internal/storage/note"
 )
 
 // addDiskFullAdvice wraps an ENOSPC error with advice for the user. It returns other errors unchanged.
@@ -31,12 +32,12 @@ func (d *dataset) checkShardColumns(shard string, columns []ipcfile.Column) erro
 	if err != nil {
 		return err
 	}
-	return checkFaults(d.path, types, columns, d.warn)
+	return checkFaults(d.path, types, columns, d.notes)
 }
 
 // checkFaults looks up each of columns in types, and returns an error if one is marked as unreadable (Column.Fault).
-// It passes any conversion warnings (Column.Note) to warn, prefixed with path.
-func checkFaults(path string, types []format.Column, columns []ipcfile.Column, warn func([]string)) error {
+// It passes any conversion warnings (Column.Note) to notes, prefixed with path.
+func checkFaults(path string, types []format.Column, columns []ipcfile.Column, notes note.Sink) error {
 	for _, c := range types {
 		if c.Fault+c.Note == "" || !slices.ContainsFunc(columns, func(read ipcfile.Column) bool { return read.Field.Name == c.Name }) {
 			continue
@@ -44,7 +45,7 @@ func checkFaults(path string, types []format.Column, columns []ipcfile.Column, w
 		if c.Fault != "" {
 			return errors.New("shards: " + c.Fault)
 		}
-		warn([]string{path + ": " + c.Note})
+		notes.Warn(path + ": " + c.Note)
 	}
 	return nil
 }
@@ -65,7 +66,7 @@ func (d *dataset) sourceFile(row int) string {
 // locateInChunk maps a row of chunk i to the name of its source file and its row number in that file.
 func (d *dataset) locateInChunk(i, row int) (string, int) {
 	if parts, err := d.chunkParts(d.ctx, i); err == nil {
-		return parts.FileOf(format.WithWarn(d.ctx, func(string) {}), row)
+		return parts.FileOf(d.ctx, row)
 	}
 	return d.meta.Chunks[i].Name, row
 }
@@ -96,7 +97,7 @@ func (d *dataset) attributeToSource(err error) error {
 		name, null.Row = d.locateInChunk(i, null.Row)
 	}
 	fileErr.File, fileErr.Batch = name, -1
-	if _, null := errors.AsType[*ipcfile.NullError](fileErr.Err); null && d.format.ExplainsNulls != nil {
+	if _, null := errors.AsType[*ipcfile.NullError](fileErr.Err); null && d.format.Archive {
 		return d.explainNulls(err)
 	}
 	return err
@@ -106,9 +107,9 @@ func (d *dataset) attributeToSource(err error) error {
 func (d *dataset) explainNulls(err error) error {
 	for i := range d.meta.Chunks {
 		warnings, _ := decode.ReadWarnings(d.chunkDir(i)) // the chunk may not be decoded
-		for _, message := range warnings {
-			if d.format.ExplainsNulls(message) {
-				return fmt.Errorf("%w; possible cause: %s", err, message)
+		for _, n := range warnings {
+			if n.Kind == note.KindDottedName {
+				return fmt.Errorf("%w; possible cause: %s", err, n.Text)
 			}
 		}
 	}

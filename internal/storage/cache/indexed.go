@@ -18,6 +18,7 @@ import (
 	"github.com/shardfeed/shardfeed/internal/storage/index"
 	"github.com/shardfeed/shardfeed/internal/storage/index/scanlog"
 	"github.com/shardfeed/shardfeed/internal/storage/mapped"
+	"github.com/shardfeed/shardfeed/internal/storage/note"
 	"github.com/shardfeed/shardfeed/internal/storage/source"
 )
 
@@ -169,13 +170,13 @@ func (s *scan) runFromIndex(ctx context.Context) error {
 		hasSameFillValue := filledInIndex && indexedMissing == missing
 		return !filled || hasSameFillValue || slices.Contains(indexedNames, missing)
 	})
-	ctx, warnings := format.CollectWarnings(ctx)
+	notes, warnings := note.Discard.Collect()
 	if len(r.Categories) > 0 {
 		for i, at := range s.partAddresses() {
 			p := format.Part{Name: s.groupName(at.Group), Bytes: s.view.Parts.Bytes[i], Read: s.lazyReadFunc(at)}
 			s.parts = append(s.parts, listedPart{p, at, s.indexKey(at, at)})
 		}
-		found, err := s.findCategories(ctx, r)
+		found, err := s.findCategories(ctx, notes, r)
 		if err != nil {
 			return err
 		}
@@ -248,13 +249,13 @@ func IndexedParts(ctx context.Context, path string, x *index.Index, opts Options
 	var parts []format.Part
 	for i, at := range d.partAddresses() {
 		p := format.Part{Name: d.groupName(at.Group), Rows: d.view.Parts.Rows[i], Bytes: d.view.Parts.Bytes[i]}
-		p.Read = func(ctx context.Context, write func([]format.Column) error) error {
+		p.Read = func(ctx context.Context, notes note.Sink, write func([]format.Column) error) error {
 			opened, err := d.partsBetween(ctx, at, at)
 			if err != nil {
 				return err
 			}
 			rows := 0
-			err = decode.Parts(opened).WithTypes(types)[0].Read(ctx, func(columns []format.Column) error {
+			err = decode.Parts(opened).WithTypes(types)[0].Read(ctx, notes, func(columns []format.Column) error {
 				rows += columns[0].Rows
 				return write(columns)
 			})

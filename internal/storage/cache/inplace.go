@@ -53,7 +53,7 @@ func (d *dataset) openInPlace(ctx context.Context, account *cachedir.Account, op
 	if rows != sum(d.meta.Shards) {
 		return nil, d.fileChangedError(d.path, "the number of rows has changed")
 	}
-	opts.Read.Warn = d.warn
+	opts.Read.Notes = d.notes
 	t, err := mapped.Open(ctx, files, opts.Read)
 	if fault.Is(err, syscall.ENODEV) { // the file system can't map files
 		return nil, nil

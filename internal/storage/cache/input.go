@@ -11,6 +11,7 @@ import (
 	"github.com/shardfeed/shardfeed/internal/storage/cache/decode"
 	"github.com/shardfeed/shardfeed/internal/storage/format"
 	"github.com/shardfeed/shardfeed/internal/storage/index"
+	"github.com/shardfeed/shardfeed/internal/storage/note"
 	"github.com/shardfeed/shardfeed/internal/storage/source"
 )
 
@@ -105,7 +106,7 @@ func (d *dataset) filesByNumber(ctx context.Context, numbers []int) (files []sou
 }
 
 // openGroup opens only the files in group i, and returns their parts without applying Options.Retype.
-func (d *dataset) openGroup(ctx context.Context, i int) ([]format.Part, error) {
+func (d *dataset) openGroup(ctx context.Context, notes note.Sink, i int) ([]format.Part, error) {
 	if d.groupCache.all != nil {
 		return d.groupCache.all[i], nil
 	}
@@ -123,7 +124,8 @@ func (d *dataset) openGroup(ctx context.Context, i int) ([]format.Part, error) {
 	if err != nil {
 		return nil, err
 	}
-	if g.parts, err = d.format.Parts(ctx, &format.Set{Files: files, Options: d.opts.Format, Mode: d.opts.mode, Shared: d.meta.Groups.Shared}); err != nil {
+	set := &format.Set{Files: files, Options: d.opts.Format, Mode: d.opts.mode, Shared: d.meta.Groups.Shared}
+	if g.parts, err = d.format.Parts(ctx, notes, set); err != nil {
 		return nil, err
 	}
 	g.files = files
@@ -139,8 +141,8 @@ func (d *dataset) openGroup(ctx context.Context, i int) ([]format.Part, error) {
 // onlyPartFile is true, only the file named p.Name is verified.
 func WithIndexCheck(p format.Part, files []source.File, onlyPartFile bool) format.Part {
 	read, typed := p.Read, p.Typed
-	p.Read = func(ctx context.Context, write func([]format.Column) error) error {
-		err := read(ctx, write)
+	p.Read = func(ctx context.Context, notes note.Sink, write func([]format.Column) error) error {
+		err := read(ctx, notes, write)
 		for i := 0; i < len(files) && err == nil; i++ {
 			if !onlyPartFile || files[i].Name == p.Name {
 				err = source.VerifyUploaded(ctx, files[i])
@@ -157,13 +159,12 @@ func WithIndexCheck(p format.Part, files []source.File, onlyPartFile bool) forma
 // partsBetween opens and returns the parts from first to last, inclusive.
 func (d *dataset) partsBetween(ctx context.Context, first, last partAddress) ([]format.Part, error) {
 	groups := make([][]format.Part, last.Group-first.Group+1)
-	quiet := format.WithWarn(ctx, func(string) {}) // these warnings are already in metadata.Warnings
 	concurrency := 2
 	if d.isRemote() {
 		concurrency = parallel.Requests
 	}
-	err := inflight.FromContext(ctx).For(quiet, len(groups), concurrency, func(ctx context.Context, k int) (err error) {
-		groups[k], err = d.openGroup(ctx, first.Group+k)
+	err := inflight.FromContext(ctx).For(ctx, len(groups), concurrency, func(ctx context.Context, k int) (err error) {
+		groups[k], err = d.openGroup(ctx, note.Discard, first.Group+k) // the warnings are already in metadata.Warnings
 		return err
 	})
 	if err != nil {
@@ -193,13 +194,13 @@ func (d *dataset) groupName(i int) string {
 
 // lazyReadFunc returns a Part.Read function for the part at addr. The part's files are not opened until the function
 // is called.
-func (d *dataset) lazyReadFunc(addr partAddress) func(context.Context, func([]format.Column) error) error {
-	return func(ctx context.Context, write func([]format.Column) error) error {
+func (d *dataset) lazyReadFunc(addr partAddress) func(context.Context, note.Sink, func([]format.Column) error) error {
+	return func(ctx context.Context, notes note.Sink, write func([]format.Column) error) error {
 		parts, err := d.partsBetween(ctx, addr, addr)
 		if err != nil {
 			return err
 		}
-		return parts[0].Read(ctx, write)
+		return parts[0].Read(ctx, notes, write)
 	}
 }
 

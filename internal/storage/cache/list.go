@@ -17,6 +17,7 @@ import (
 	"github.com/shardfeed/shardfeed/internal/storage/cache/decode"
 	"github.com/shardfeed/shardfeed/internal/storage/format"
 	"github.com/shardfeed/shardfeed/internal/storage/index/scanlog"
+	"github.com/shardfeed/shardfeed/internal/storage/note"
 	"github.com/shardfeed/shardfeed/internal/storage/source"
 	"github.com/shardfeed/shardfeed/internal/storage/source/progress"
 )
@@ -52,8 +53,8 @@ func FileIdentities() func(source.File) string {
 }
 
 // listParts divides the source files into groups, and stores their parts in s.parts.
-func (s *scan) listParts(ctx context.Context) (err error) {
-	if s.meta.Groups, s.groupCache.all, err = s.format.Groups(ctx, format.Set{Files: s.files, Options: s.opts.Format, Mode: s.opts.mode}); err != nil {
+func (s *scan) listParts(ctx context.Context, notes note.Sink) (err error) {
+	if s.meta.Groups, s.groupCache.all, err = s.format.Groups(ctx, notes, format.Set{Files: s.files, Options: s.opts.Format, Mode: s.opts.mode}); err != nil {
 		return err
 	}
 	salt, identity := scanlog.Key(s.variantKey, stabletext.Sprintf("%#v", s.meta.Groups.Shared)), FileIdentities()
@@ -70,9 +71,9 @@ func (s *scan) listParts(ctx context.Context) (err error) {
 	}
 	groups := s.groupCache.all
 	if s.opts.Counts != nil {
-		groups, err = s.partsFromCounts(ctx)
+		groups, err = s.partsFromCounts(ctx, notes)
 	} else if groups == nil {
-		groups, err = s.readFooters(ctx, keys)
+		groups, err = s.readFooters(ctx, notes, keys)
 	}
 	for i, parts := range groups {
 		for k, p := range parts {
@@ -129,7 +130,7 @@ type footerRecord struct {
 	Parts    []footerPart
 	Columns  string
 	Wanted   format.Wanted `json:",omitempty"` // columns that were selected when footerPart.Skipped was computed
-	Warnings []string      `json:",omitempty"`
+	Warnings []note.Note   `json:",omitempty"`
 }
 
 // footerPart holds the fields of a format.Part that are stored in a footerRecord.
@@ -146,7 +147,7 @@ const footerWarningThreshold = 2000
 
 // readFooters returns the parts of each file. keys holds each file's scan log key, and only files that are missing
 // from the log are opened.
-func (s *scan) readFooters(ctx context.Context, keys []string) ([][]format.Part, error) {
+func (s *scan) readFooters(ctx context.Context, notes note.Sink, keys []string) ([][]format.Part, error) {
 	groups := make([][]format.Part, len(keys))
 	loadFromLog := func(i int) bool {
 		var f footerRecord
@@ -171,9 +172,7 @@ func (s *scan) readFooters(ctx context.Context, keys []string) ([][]format.Part,
 				Read:    s.lazyReadFunc(partAddress{i, k}),
 			})
 		}
-		for _, message := range f.Warnings {
-			format.Warn(ctx, message)
-		}
+		notes.Add(f.Warnings...)
 		return true
 	}
 	var missing []int
@@ -188,8 +187,8 @@ func (s *scan) readFooters(ctx context.Context, keys []string) ([][]format.Part,
 	var done, rows atomic.Int64
 	return groups, inflight.FromContext(ctx).For(ctx, len(missing), parallel.Requests, func(ctx context.Context, k int) error {
 		i := missing[k]
-		ctx, warnings := format.CollectWarnings(ctx)
-		parts, err := s.openGroup(ctx, i)
+		notes, warnings := notes.Collect()
+		parts, err := s.openGroup(ctx, notes, i)
 		if err != nil {
 			return err
 		}
@@ -216,7 +215,7 @@ func (s *scan) readFooters(ctx context.Context, keys []string) ([][]format.Part,
 
 // partsFromCounts builds the parts of each file from the row counts in Options.Counts. It opens only the first
 // non-empty file, and assumes that all files have the same schema.
-func (s *scan) partsFromCounts(ctx context.Context) ([][]format.Part, error) {
+func (s *scan) partsFromCounts(ctx context.Context, notes note.Sink) ([][]format.Part, error) {
 	var first partAddress
 	for first.Group < len(s.files) && (s.opts.Counts[first.Group] == 0 || s.files[first.Group].Absent()) {
 		first.Group++
@@ -230,7 +229,7 @@ func (s *scan) partsFromCounts(ctx context.Context) ([][]format.Part, error) {
 	}
 	model := parts[0]
 	if model.Columns == nil {
-		if model.Columns, model.Rows, err = decode.InferSchema(ctx, model, nil); err != nil {
+		if model.Columns, model.Rows, err = decode.InferSchema(ctx, notes, model, nil); err != nil {
 			return nil, err
 		}
 	}

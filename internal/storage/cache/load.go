@@ -56,7 +56,7 @@ func (d *dataset) newLock(name string, onWait func(why string)) cachedir.Lock {
 		Dir:          slashpath.Join(d.dir, name),
 		CreateParent: d.createEntry,
 		Waiting:      onWait,
-		Warn:         func(message string) { d.warn([]string{message}) },
+		Warn:         d.notes.Warn,
 		Timeout:      d.opts.Timeout,
 	}
 }

@@ -10,6 +10,7 @@ import (
 	"github.com/shardfeed/shardfeed/internal/storage/cache/decode"
 	"github.com/shardfeed/shardfeed/internal/storage/format"
 	"github.com/shardfeed/shardfeed/internal/storage/mapped"
+	"github.com/shardfeed/shardfeed/internal/storage/note"
 	"github.com/shardfeed/shardfeed/internal/storage/source"
 )
 
@@ -141,7 +142,7 @@ func (l *locator) mayHaveBadRows(group int) bool {
 // findBadRows rereads a file group, and returns the row numbers of its bad rows. goodRows is the expected number of
 // remaining rows.
 func (d *dataset) findBadRows(group, goodRows int) (format.BadRows, error) {
-	ctx := format.WithWarn(source.WithScanning(d.ctx), func(string) {}) // decoding has already emitted the warnings
+	ctx, notes := source.WithScanning(d.ctx), note.Discard // decoding has already emitted the warnings
 	files, err := d.groupFiles(ctx, group)
 	if err != nil {
 		return nil, err
@@ -155,7 +156,7 @@ func (d *dataset) findBadRows(group, goodRows int) (format.BadRows, error) {
 		bad = append(bad, row.Row)
 		return nil
 	}
-	parts, err := d.format.Parts(ctx, &format.Set{Files: files, Options: d.opts.Format, Mode: mode, Shared: d.meta.Groups.Shared})
+	parts, err := d.format.Parts(ctx, notes, &format.Set{Files: files, Options: d.opts.Format, Mode: mode, Shared: d.meta.Groups.Shared})
 	if err != nil {
 		return nil, err
 	}
@@ -163,7 +164,7 @@ func (d *dataset) findBadRows(group, goodRows int) (format.BadRows, error) {
 	if !slices.ContainsFunc(parts, func(p format.Part) bool { return p.Rows < 0 }) {
 		return nil, nil
 	}
-	rows, err := countRows(ctx, parts, func() { bad = nil })
+	rows, err := countRows(ctx, notes, parts, func() { bad = nil })
 	if err != nil {
 		return nil, err
 	}
@@ -176,12 +177,12 @@ func (d *dataset) findBadRows(group, goodRows int) (format.BadRows, error) {
 
 // countRows reads parts, and returns their total row count. The format may ask for reading to be restarted, so reset
 // is called before each attempt.
-func countRows(ctx context.Context, parts decode.Parts, reset func()) (rows int, err error) {
+func countRows(ctx context.Context, notes note.Sink, parts decode.Parts, reset func()) (rows int, err error) {
 	all := parts.Concat(func(int) {})
 	for again := true; again; again = errors.Is(err, format.ErrAgain) {
 		reset()
 		rows = 0
-		err = all.Read(ctx, func(columns []format.Column) error {
+		err = all.Read(ctx, notes, func(columns []format.Column) error {
 			rows += columns[0].Rows
 			return nil
 		})

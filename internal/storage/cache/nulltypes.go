@@ -7,6 +7,7 @@ import (
 
 	"github.com/shardfeed/shardfeed/internal/storage/cache/decode"
 	"github.com/shardfeed/shardfeed/internal/storage/format"
+	"github.com/shardfeed/shardfeed/internal/storage/note"
 	"github.com/shardfeed/shardfeed/internal/storage/source"
 )
 
@@ -76,10 +77,10 @@ var errFoundValue = errors.New("reading stopped early because the column has a v
 
 // hasOnlyNulls reports whether the named column is null in all rows of parts.
 func hasOnlyNulls(ctx context.Context, parts []*format.Part, name string) (bool, error) {
-	quiet := format.WithWarn(source.WithScanning(ctx), func(string) {}) // decoding reports the warnings later
+	ctx, notes := source.WithScanning(ctx), note.Discard // decoding reports the warnings later
 	hasValue := false
 	for _, p := range parts {
-		err := p.Read(quiet, func(columns []format.Column) error {
+		err := p.Read(ctx, notes, func(columns []format.Column) error {
 			if hasValue = slices.ContainsFunc(columns, func(c format.Column) bool { return c.Name == name && !c.IsAllNull() }); hasValue {
 				return errFoundValue
 			}

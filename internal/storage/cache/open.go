@@ -11,13 +11,13 @@ import (
 	"time"
 
 	"github.com/shardfeed/shardfeed/internal/files/cachedir"
-	"github.com/shardfeed/shardfeed/internal/rows/skipping"
 	"github.com/shardfeed/shardfeed/internal/storage/cache/decode"
 	"github.com/shardfeed/shardfeed/internal/storage/cache/filecopy"
 	"github.com/shardfeed/shardfeed/internal/storage/columns/schema"
 	"github.com/shardfeed/shardfeed/internal/storage/format"
 	"github.com/shardfeed/shardfeed/internal/storage/format/retype"
 	"github.com/shardfeed/shardfeed/internal/storage/mapped"
+	"github.com/shardfeed/shardfeed/internal/storage/note"
 	"github.com/shardfeed/shardfeed/internal/storage/source"
 	"github.com/shardfeed/shardfeed/internal/storage/source/progress"
 )
@@ -35,7 +35,7 @@ type Options struct {
 	Skipped       func(error)
 	Timeout       time.Duration         // 0 means 5 minutes
 	Progress      func(progress.Report) // must not be nil
-	Warn          func(string)          // must not be nil
+	Notes         note.Sink
 
 	// Run, if not empty, restricts the cached rows to callers with the same value. See cachedir.JoinRun.
 	Run string
@@ -45,6 +45,8 @@ type Options struct {
 
 	// SkipsLostFiles says that the reader of an index may skip missing files. SkipBad is then the index's own limit.
 	SkipsLostFiles bool
+	// IsReopened says that the caller has opened the dataset before, and so knows that it has bad rows.
+	IsReopened bool
 
 	downloads *filecopy.Entry // local copies of remote files, or nil
 	indexScan *indexScan      // nil unless an index is being built
@@ -123,8 +125,8 @@ func openFiles(ctx context.Context, path string, f *format.Format, files []sourc
 	if err := a.checkBadRowLimit(); err != nil { // the entry may have been written with a higher limit
 		return nil, fmt.Errorf("shards: %w", err)
 	}
-	if a.meta.Bad > 0 && !hasReported.Load() { // another call has decoded the files
-		opts.Warn(skipping.CachedWarning(a.path, a.meta.Bad))
+	if a.meta.Bad > 0 && !hasReported.Load() && !opts.IsReopened { // another call has decoded the files
+		opts.Notes.Warnf("%s: skipping bad rows (%d in total), which were reported when the files were first decoded", a.path, a.meta.Bad)
 	}
 	return a.openTable(a.ctx, opts)
 }
@@ -152,17 +154,17 @@ func (d *dataset) openTable(ctx context.Context, opts Options) (_ mapped.Reader,
 			err = fmt.Errorf("%w: %w", err, errEntryDeleted)
 		}
 	}()
-	d.warn(d.meta.Warnings)
+	d.notes.Add(d.meta.Warnings...)
 	types, err := decode.ReadColumns(d.columnsDir())
 	if err != nil {
 		return nil, fmt.Errorf("shards: %w", err)
 	}
 	d.columnTypes = types
-	keys, err := FindKeys(ctx, d.path, d.index, opts, types)
+	keys, err := FindKeys(ctx, opts.Notes, d.path, d.index, opts, types)
 	if err != nil {
 		return nil, fmt.Errorf("shards: %w", err)
 	}
-	opts.NoteFillCorrection(ctx, d.format)
+	opts.NoteFillCorrection(opts.Notes, d.format)
 	opts.Read = opts.ReadOptions(d.format)
 	opts.Read.Order = format.ColumnOrder(keys)
 	opts.Read.Classes = retype.ClassNames(types, d.meta.Categories)

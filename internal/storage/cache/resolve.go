@@ -12,6 +12,7 @@ import (
 	"github.com/shardfeed/shardfeed/internal/storage/cache/decode"
 	"github.com/shardfeed/shardfeed/internal/storage/format"
 	"github.com/shardfeed/shardfeed/internal/storage/format/ipcfile"
+	"github.com/shardfeed/shardfeed/internal/storage/note"
 	"github.com/shardfeed/shardfeed/internal/storage/source/progress"
 )
 
@@ -95,10 +96,9 @@ func (n *typeConstraints) apply(c *format.Column) {
 func (s *scan) visitBlocks(ctx context.Context, parts []listedPart, onPartDone func(i int), visit func(i int, columns []format.Column)) error {
 	var done, rows atomic.Int64
 	size := func(i int) int64 { return inputBytes(parts[i].Part) }
-	quiet := format.WithWarn(ctx, func(string) {})
 	workers := Workers(ctx, s.sourceDir(), len(parts), totalPartBytes(parts))
-	return progress.ForEach(quiet, len(parts), workers, nil, size, func(ctx context.Context, i int) error {
-		_, n, err := decode.InferSchema(ctx, parts[i].Part, func(columns []format.Column, _ int) { visit(i, columns) })
+	return progress.ForEach(ctx, len(parts), workers, nil, size, func(ctx context.Context, i int) error {
+		_, n, err := decode.InferSchema(ctx, note.Discard, parts[i].Part, func(columns []format.Column, _ int) { visit(i, columns) })
 		if err == nil {
 			onPartDone(i)
 		}

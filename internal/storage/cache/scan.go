@@ -14,6 +14,7 @@ import (
 	"github.com/shardfeed/shardfeed/internal/storage/cache/decode"
 	"github.com/shardfeed/shardfeed/internal/storage/format"
 	"github.com/shardfeed/shardfeed/internal/storage/index/scanlog"
+	"github.com/shardfeed/shardfeed/internal/storage/note"
 )
 
 // scan holds the state for determining a dataset's schema and dividing its rows into chunks and shards.
@@ -50,8 +51,8 @@ func (s *scan) isPartial() bool { return s.opts.indexScan != nil && s.opts.index
 func (s *scan) warnSlowScan(work string) {
 	if s.isRemote() && s.opts.indexScan == nil {
 		s.warnOnce.Do(func() {
-			s.warn([]string{fmt.Sprintf("%s: %s before the first batch, on each machine; "+
-				"to avoid this delay, run shardfeed index once and open the index instead", s.path, work)})
+			s.notes.Warnf("%s: %s before the first batch, on each machine; "+
+				"to avoid this delay, run shardfeed index once and open the index instead", s.path, work)
 		})
 	}
 }
@@ -66,15 +67,15 @@ func (s *scan) warnIfLargeDownload(bytes int64, purpose string) {
 
 // run scans the source files, and stores the results in s.meta and s.types.
 func (s *scan) run(ctx context.Context) (err error) {
-	openCtx, warnings := format.CollectWarnings(ctx)
-	if err := s.listParts(openCtx); err != nil {
+	opening, warnings := note.Discard.Collect()
+	if err := s.listParts(ctx, opening); err != nil {
 		return err
 	}
 	if len(s.opts.Retype.Categories) > 0 {
-		if err := s.checkCategoryUnits(openCtx); err != nil {
+		if err := s.checkCategoryUnits(ctx); err != nil {
 			return err
 		}
-		if s.meta.Categories, err = s.findCategories(openCtx, s.opts.Retype); err != nil {
+		if s.meta.Categories, err = s.findCategories(ctx, opening, s.opts.Retype); err != nil {
 			return err
 		}
 	}

@@ -8,6 +8,7 @@ import (
 	"github.com/shardfeed/shardfeed/internal/storage/cache/decode"
 	"github.com/shardfeed/shardfeed/internal/storage/format"
 	"github.com/shardfeed/shardfeed/internal/storage/format/webdataset"
+	"github.com/shardfeed/shardfeed/internal/storage/note"
 )
 
 // partSchemas yields the name and the columns of each part. The chunks must have been counted.
@@ -55,10 +56,10 @@ func (s *scan) compareFiles() {
 	}
 	unrelated, warning := schemas.Compare()
 	if warning != "" {
-		s.meta.Warnings = append(s.meta.Warnings, warning)
+		s.meta.Warnings = append(s.meta.Warnings, note.Note{Text: warning})
 	}
 	s.meta.Doubts = nil
-	for _, doubt := range []*format.Doubt{webdataset.FindMixedSplits(s.path, keys), unrelated} {
+	for _, doubt := range []*note.Doubt{webdataset.FindMixedSplits(s.path, keys), unrelated} {
 		if doubt != nil {
 			s.meta.Doubts = append(s.meta.Doubts, *doubt)
 		}

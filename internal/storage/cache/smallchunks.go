@@ -5,6 +5,7 @@ import (
 
 	"github.com/shardfeed/shardfeed/internal/storage/cache/decode"
 	"github.com/shardfeed/shardfeed/internal/storage/format"
+	"github.com/shardfeed/shardfeed/internal/storage/note"
 )
 
 // Every chunk stores the whole schema several times, which can take far more space and time than the rows of a small
@@ -115,8 +116,7 @@ func (s *scan) sampleSchema(ctx context.Context) []format.Column {
 	if first.Bytes > smallChunkBytes {
 		return nil
 	}
-	ctx, _ = format.CollectWarnings(ctx)
-	types, _, _ := decode.InferSchema(ctx, format.Part{Name: first.Name, Read: s.lazyReadFunc(first.addr)}, nil)
+	types, _, _ := decode.InferSchema(ctx, note.Discard, format.Part{Name: first.Name, Read: s.lazyReadFunc(first.addr)}, nil)
 	return types
 }
 

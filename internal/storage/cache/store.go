@@ -107,7 +107,7 @@ func (s *store) Size(i int) int64 { return cachedir.ChunkSize(s.dataset.chunkDir
 func (s *store) StartWait() (end func()) { return progress.StartWait(s.ctx) }
 
 // Warn implements residency.Store.
-func (s *store) Warn(message string) { s.dataset.warn([]string{message}) }
+func (s *store) Warn(message string) { s.dataset.notes.Warn(message) }
 
 func newMapping(t *mapped.Table) *residency.Mapping {
 	count := int64(len(t.Rows()))

@@ -9,6 +9,7 @@ import (
 	"github.com/shardfeed/shardfeed/internal/storage/format/retype"
 	"github.com/shardfeed/shardfeed/internal/storage/index"
 	"github.com/shardfeed/shardfeed/internal/storage/index/scanlog"
+	"github.com/shardfeed/shardfeed/internal/storage/note"
 	"github.com/shardfeed/shardfeed/internal/storage/source"
 )
 
@@ -36,7 +37,7 @@ type ScanResult struct {
 	Units      []int // row count of each unit; see shards.Table.Units
 	Groups     format.Groups
 	Categories map[string][]string
-	Warnings   []string
+	Warnings   []note.Note
 	Nested     bool // whether a JSON object or null was seen; see format.Mode.Nested
 
 	scan *scan

@@ -10,6 +10,7 @@ import (
 	"github.com/shardfeed/shardfeed/internal/files/clutter"
 	"github.com/shardfeed/shardfeed/internal/storage/discover/filelist"
 	"github.com/shardfeed/shardfeed/internal/storage/format"
+	"github.com/shardfeed/shardfeed/internal/storage/note"
 	"github.com/shardfeed/shardfeed/internal/storage/source"
 )
 
@@ -93,7 +94,7 @@ func (s *search) checkAbsentFiles(c config, f *format.Format, selected []source.
 	if lacking == nil {
 		return
 	}
-	doubt := format.Doubt{Cause: lacking[0].cause + ", so rows would be missing", Advice: lacking[0].advice}
+	doubt := note.Doubt{Cause: lacking[0].cause + ", so rows would be missing", Advice: lacking[0].advice}
 	if len(lacking) > 1 {
 		for _, a := range lacking {
 			doubt.Files = append(doubt.Files, a.name)

@@ -13,10 +13,12 @@ import (
 
 	"github.com/shardfeed/shardfeed/internal/base/fault"
 	"github.com/shardfeed/shardfeed/internal/files/splitname"
+	"github.com/shardfeed/shardfeed/internal/rows/correction"
 	"github.com/shardfeed/shardfeed/internal/storage/discover/filelist"
 	"github.com/shardfeed/shardfeed/internal/storage/format"
 	"github.com/shardfeed/shardfeed/internal/storage/format/all"
 	"github.com/shardfeed/shardfeed/internal/storage/format/folder"
+	"github.com/shardfeed/shardfeed/internal/storage/note"
 	"github.com/shardfeed/shardfeed/internal/storage/source"
 )
 
@@ -25,7 +27,7 @@ func (s *search) mayHaveSplitsInside(ctx context.Context, splits splitFiles) boo
 	if len(splits) != 1 || s.Split == "" {
 		return false
 	}
-	f, _, err := all.Choose(ctx, splits[splits.names()[0]], s.Format) // the caller reports the unknown split instead
+	f, _, err := all.Choose(ctx, s.Notes, splits[splits.names()[0]], s.Format) // the caller reports the unknown split instead
 	return err == nil && (f.ZippedFolder || f.ZippedArrays)
 }
 
@@ -64,7 +66,7 @@ func (s *search) searchMembers(ctx context.Context, d *Found, splits splitFiles,
 		d.Members, d.Classes = members, classes
 	}
 	if !hasSameRows {
-		format.NoteCorrection(ctx, "a zip archive now has the same files, splits and class numbers as its unpacked directory")
+		s.Notes.Correct(correction.ZipAsDirectory)
 	}
 	return err
 }
@@ -108,7 +110,7 @@ func (s *search) numberArchiveClasses(ctx context.Context, groups []*archiveGrou
 		if fault.IsStorageFailure(err) {
 			return nil, fmt.Errorf("shards: %s: cannot read the training split, which numbers the classes: %w", s.path, err)
 		} else if err != nil {
-			s.doubt(format.Doubt{
+			s.doubt(note.Doubt{
 				Effect:    unmatchedLabels,
 				Cause:     fmt.Sprintf("%s: cannot read the training split, which numbers the classes: %v", s.path, err),
 				Advice:    "repair that archive, or move it away if it is unrelated",
@@ -138,7 +140,7 @@ func (s *search) numberArchiveClasses(ctx context.Context, groups []*archiveGrou
 			_ = s.addClassesOf(ctx, files, name, train, nonTrain)
 		}
 	}
-	return s.orderClasses(ctx, selected, train, nonTrain), nil
+	return s.orderClasses(selected, train, nonTrain), nil
 }
 
 // archiveNamesSplit reports whether the dataset's path or its parent has a split keyword as a whole word.
@@ -159,7 +161,7 @@ func (s *search) addClassesOf(ctx context.Context, files []source.File, split st
 		split = EveryFile
 	}
 	g := &archiveGroup{archives: archives}
-	err = g.search(format.WithWarn(ctx, func(string) {}), quiet, split, true, format.Choice{})
+	err = g.search(ctx, quiet, split, true, format.Choice{})
 	if g.found != nil {
 		g.findClasses(known, classes)
 	}

@@ -13,6 +13,7 @@ import (
 
 	"github.com/shardfeed/shardfeed/internal/storage/format"
 	"github.com/shardfeed/shardfeed/internal/storage/format/folder"
+	"github.com/shardfeed/shardfeed/internal/storage/note"
 	"github.com/shardfeed/shardfeed/internal/storage/source"
 )
 
@@ -26,7 +27,8 @@ type memberSelection struct {
 	NeedsMoreArchives bool // if set, the result is under a key that also covers the next kind of archives
 	Members           []format.MemberRange
 	Classes, Others   []string // Others is Found.OtherSamples
-	Warnings, Unread  []string // Warnings includes the corrections
+	Unread            []string
+	Notes             []note.Note
 }
 
 // selectMembers sets d.Members and d.Classes for the zip archives in d.Files. splits contains the splits of the archives
@@ -41,13 +43,14 @@ func (s *search) selectMembers(ctx context.Context, d *Found, splits splitFiles,
 	numFailures, numDoubts := s.failures.count(), len(s.doubts)
 	searchOnce := sync.OnceFunc(func() {
 		fresh = &memberSelection{}
-		searchErr = s.searchMembers(s.recordMessages(ctx, fresh), d, splits, others, unknownSplit)
+		s.recordMessages(fresh)
+		searchErr = s.searchMembers(ctx, d, splits, others, unknownSplit)
 		fresh.Members, fresh.Classes, fresh.Others = d.Members, d.Classes, d.OtherSamples
 	})
-	defer func(unread func(string)) { s.Unread = unread }(s.Unread)
+	defer func(o Options) { s.Unread, s.Notes = o.Unread, o.Notes }(s.Options)
 
 	files := slices.Clone(d.Files)
-	key := fmt.Sprintf("members %d %d %q %q %t %t %t %q", folder.Zips.Version, folder.Zips.ChecksVersion,
+	key := fmt.Sprintf("members and notes %d %d %q %q %t %t %t %q", folder.Zips.Version, folder.Zips.ChecksVersion,
 		s.path, s.Split, s.Streaming, unknownSplit == nil, s.isDir, describeSplits(splits))
 	for numKinds := 0; ; numKinds++ {
 		encoded, err := source.CachedForFiles(ctx, key, files, func() ([]byte, error) { // without an entry, searchErr decides
@@ -66,7 +69,7 @@ func (s *search) selectMembers(ctx context.Context, d *Found, splits splitFiles,
 		if err != nil || gob.NewDecoder(bytes.NewReader(encoded)).Decode(&cached) != nil {
 			break
 		} else if !cached.NeedsMoreArchives && fresh == nil {
-			s.replay(ctx, cached, d)
+			s.replay(cached, d)
 			return nil
 		} else if !cached.NeedsMoreArchives || numKinds == numArchiveKinds {
 			break
@@ -90,31 +93,29 @@ func describeSplits(splits splitFiles) (description [][]string) {
 	return description
 }
 
-// recordMessages makes s.Unread and the returned context also add their messages to selection.
-func (s *search) recordMessages(ctx context.Context, selection *memberSelection) context.Context {
-	unread := s.Unread
+// recordMessages makes s.Unread and s.Notes also add their messages to selection.
+func (s *search) recordMessages(selection *memberSelection) {
+	unread, notes := s.Unread, s.Notes
 	s.Unread = func(name string) {
 		selection.Unread = append(selection.Unread, name)
 		unread(name)
 	}
 	var mu sync.Mutex
-	return format.WithWarn(ctx, func(message string) {
-		format.Warn(ctx, message)
+	s.Notes = notes.Redirect(func(n note.Note) {
+		notes.Add(n)
 		mu.Lock()
 		defer mu.Unlock()
-		selection.Warnings = append(selection.Warnings, message)
+		selection.Notes = append(selection.Notes, n)
 	})
 }
 
 // replay has the same effects as the search that has produced selection.
-func (s *search) replay(ctx context.Context, selection memberSelection, d *Found) {
+func (s *search) replay(selection memberSelection, d *Found) {
 	if d.OtherSamples = selection.Others; selection.Members != nil {
 		d.Members, d.Classes = selection.Members, append([]string{}, selection.Classes...) // gob decodes an empty slice as nil
 	}
 	for _, name := range selection.Unread {
 		s.Unread(name)
 	}
-	for _, message := range selection.Warnings {
-		format.Warn(ctx, message)
-	}
+	s.Notes.Add(selection.Notes...)
 }

@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"github.com/shardfeed/shardfeed/internal/base/fault"
+	"github.com/shardfeed/shardfeed/internal/rows/correction"
 	"github.com/shardfeed/shardfeed/internal/storage/format"
 	"github.com/shardfeed/shardfeed/internal/storage/format/array"
 	"github.com/shardfeed/shardfeed/internal/storage/source"
@@ -63,7 +64,7 @@ func (s *search) selectArrays(ctx context.Context, d *Found, unknownSplit error)
 		}
 	}
 	if len(s.Columns) == 0 && unknownSplit == nil {
-		format.NoteCorrection(ctx, "arrays such as x_train and x_test in an .npz file are now splits, instead of columns of the same rows")
+		s.Notes.Correct(correction.ArraySplits)
 	}
 	return nil
 }

@@ -14,7 +14,7 @@ import (
 	"github.com/shardfeed/shardfeed/internal/base/fault"
 	"github.com/shardfeed/shardfeed/internal/base/lazy"
 	"github.com/shardfeed/shardfeed/internal/storage/discover/filelist"
-	"github.com/shardfeed/shardfeed/internal/storage/format"
+	"github.com/shardfeed/shardfeed/internal/storage/note"
 	"github.com/shardfeed/shardfeed/internal/storage/source"
 )
 
@@ -126,7 +126,7 @@ func (s *search) loadConfigs(ctx context.Context) (configs []config, err error) 
 	n := len(configs)
 	configs = slices.DeleteFunc(configs, func(c config) bool { return c.files == nil })
 	if n > 0 && len(configs) == 0 {
-		s.doubt(format.Doubt{
+		s.doubt(note.Doubt{
 			Cause:        card.Name + ": the configs in the dataset card match no files, so the splits of the other files are unknown",
 			Advice:       "download the files that the card lists, or read the training files alone by selecting them with a pattern",
 			MayBeHeldOut: true,
@@ -223,9 +223,9 @@ func (s *search) selectConfig(configs []config) (config, error) {
 }
 
 // warnEmptySplits warns about the splits of c that match no files.
-func (s *search) warnEmptySplits(ctx context.Context, c config) {
+func (s *search) warnEmptySplits(c config) {
 	empty := slices.DeleteFunc(slices.Sorted(maps.Keys(c.Patterns)), func(split string) bool { return c.splits[split] != nil })
 	if len(empty) > 0 && (s.Split == "" || s.Split == allSplits) {
-		format.Warn(ctx, fmt.Sprintf("%sREADME.md: the splits %q of config %q have no files", s.base, empty, c.Name))
+		s.Notes.Warnf("%sREADME.md: the splits %q of config %q have no files", s.base, empty, c.Name)
 	}
 }

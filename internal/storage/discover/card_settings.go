@@ -13,8 +13,10 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"github.com/shardfeed/shardfeed/internal/base/fault"
+	"github.com/shardfeed/shardfeed/internal/rows/correction"
 	"github.com/shardfeed/shardfeed/internal/storage/format"
 	"github.com/shardfeed/shardfeed/internal/storage/format/csv"
+	"github.com/shardfeed/shardfeed/internal/storage/note"
 	"github.com/shardfeed/shardfeed/internal/storage/source"
 )
 
@@ -111,12 +113,12 @@ func (s *search) settingsOf(ctx context.Context, c config, f *format.Format, fil
 		}
 	}
 	if len(ignored) > 0 {
-		format.Warn(ctx, fmt.Sprintf("%sREADME.md: the settings %q of config %q are ignored; "+
-			"check the columns with shardfeed inspect", s.base, ignored, c.Name))
+		s.Notes.Warnf("%sREADME.md: the settings %q of config %q are ignored; "+
+			"check the columns with shardfeed inspect", s.base, ignored, c.Name)
 	}
 	hasSettings := len(settings.CSV) > 0 || settings.Names != nil || settings.Field != ""
 	if hasSettings && len(files) > 0 && hashFirstRows(ctx, f, files[0], s.Format) != hashFirstRows(ctx, f, files[0], settings.Apply(s.Format)) {
-		format.NoteCorrection(ctx, "the settings in the dataset card, such as sep and column_names, are now applied")
+		s.Notes.Correct(correction.CardSettings)
 	}
 	return settings, nil
 }
@@ -163,13 +165,12 @@ func settingText(node *yaml.Node) (string, error) {
 // hashFirstRows returns a hash of the first block of rows that opts gives for file. It returns the hash of no rows if
 // the file cannot be read, which the caller learns later.
 func hashFirstRows(ctx context.Context, f *format.Format, file source.File, opts format.Options) uint64 {
-	ctx = format.WithWarn(ctx, func(string) {})
 	hash := fnv.New64()
-	parts, err := f.Parts(ctx, &format.Set{Files: []source.File{file}, Options: opts, Mode: format.Mode{Streamed: true}})
+	parts, err := f.Parts(ctx, note.Discard, &format.Set{Files: []source.File{file}, Options: opts, Mode: format.Mode{Streamed: true}})
 	if err != nil || len(parts) == 0 {
 		return hash.Sum64()
 	}
-	_ = parts[0].Read(ctx, func(columns []format.Column) error {
+	_ = parts[0].Read(ctx, note.Discard, func(columns []format.Column) error {
 		for _, c := range columns {
 			fmt.Fprintln(hash, c.Name, c.Kind, c.Type, c.Rows, c.Offsets, slices.Index(c.Null, true))
 			hash.Write(c.Data)

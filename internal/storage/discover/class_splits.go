@@ -13,6 +13,7 @@ import (
 	"github.com/shardfeed/shardfeed/internal/files/splitname"
 	"github.com/shardfeed/shardfeed/internal/storage/discover/filelist"
 	"github.com/shardfeed/shardfeed/internal/storage/format"
+	"github.com/shardfeed/shardfeed/internal/storage/note"
 	"github.com/shardfeed/shardfeed/internal/storage/source"
 )
 
@@ -198,7 +199,7 @@ func (s *search) doubtSplitsAmongClasses(files []source.File, dir string, relPat
 			reason = "it lies beside the queries and the gallery of a retrieval dataset"
 		}
 		if reason != "" {
-			s.doubt(format.Doubt{
+			s.doubt(note.Doubt{
 				Cause:        fmt.Sprintf("%s: the directory %q seems to be a split, because %s", s.path, name, reason),
 				Advice:       s.adviseTrainingFiles(source.Filter(files, isInside([]string{level.parent + name + "/"}))),
 				MayBeHeldOut: true,
@@ -218,7 +219,7 @@ func (s *search) doubtSplitsAmongClasses(files []source.File, dir string, relPat
 	if name := path.Base(heldOut[0]); heldOut[0] == level.parent+name+"/" {
 		effect = fmt.Sprintf("reads %q as a class", name)
 	}
-	s.doubt(format.Doubt{
+	s.doubt(note.Doubt{
 		Effect:       effect,
 		Cause:        fmt.Sprintf("%s: the directory %q seems to be a split, but would be read with the training classes", s.path, path.Clean(heldOut[0])),
 		Advice:       s.adviseTrainingFiles(training),

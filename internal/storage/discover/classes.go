@@ -3,7 +3,6 @@ package discover
 import (
 	"cmp"
 	"context"
-	"fmt"
 	"maps"
 	"path"
 	"path/filepath"
@@ -14,6 +13,7 @@ import (
 
 	"github.com/shardfeed/shardfeed/internal/files/slashpath"
 	"github.com/shardfeed/shardfeed/internal/files/splitname"
+	"github.com/shardfeed/shardfeed/internal/rows/correction"
 	"github.com/shardfeed/shardfeed/internal/storage/discover/filelist"
 	"github.com/shardfeed/shardfeed/internal/storage/format"
 	"github.com/shardfeed/shardfeed/internal/storage/format/folder"
@@ -31,8 +31,8 @@ func (s *search) assignClasses(ctx context.Context, d *Found, splits splitFiles,
 		splits = s.splitsOfAllFiles(d.Files, splits)
 	}
 	found := s.findClasses(ctx, d, splits, dir)
-	classes := s.orderClasses(ctx, found.selected, found.train, found.nonTrain)
-	isCorrected := s.noteClassCorrections(ctx, d, &found, classes, len(splits))
+	classes := s.orderClasses(found.selected, found.train, found.nonTrain)
+	isCorrected := s.noteClassCorrections(d, &found, classes, len(splits))
 	if s.Split == EveryFile && !isCorrected {
 		// Options.Split "*" ignores the splits below the path, so its outermost directories are usually the classes. The
 		// reader finds those by itself.
@@ -41,15 +41,15 @@ func (s *search) assignClasses(ctx context.Context, d *Found, splits splitFiles,
 			return
 		}
 		if !found.haveSameLabels(classes, outermost) {
-			format.NoteCorrection(ctx, `the split "*" now has the same classes and labels as the other ways to open these files`)
+			s.Notes.Correct(correction.EveryFileClasses)
 		}
 	} else if !found.wasTrainingOverlooked {
-		found.noteClutterClasses(ctx, classes)
+		found.noteClutterClasses(s.Notes, classes)
 	} else if !found.haveSameLabels(classes, slices.Sorted(maps.Keys(found.selected))) {
-		format.NoteCorrection(ctx, "the classes now have the labels of the training split")
+		s.Notes.Correct(correction.TrainingLabels)
 	}
 	d.Files, d.Classes = found.files, classes
-	s.checkUnlabeled(ctx, d, found)
+	s.checkUnlabeled(d, found)
 }
 
 // splitsOfAllFiles returns the splits whose directories are no classes, if all of files are read. inferred is their division
@@ -75,22 +75,22 @@ func (s *search) splitsOfAllFiles(files []source.File, inferred splitFiles) spli
 
 // orderClasses returns the class names in label order, with one spelling of each. selected is the set of classes in the
 // files being read, and train and nonTrain are those of the training split and of the others.
-func (s *search) orderClasses(ctx context.Context, selected, train, nonTrain map[string]bool) []string {
+func (s *search) orderClasses(selected, train, nonTrain map[string]bool) []string {
 	found := classSets{selected: selected, train: train, nonTrain: nonTrain}
 	for _, names := range []map[string]bool{selected, train, nonTrain} {
 		delete(names, "")
 	}
 	if classes := found.orderLikeCounterparts(); classes != nil {
 		if slices.ContainsFunc(classes, func(name string) bool { return selected[name] && splitsInName(name) != nil }) {
-			format.NoteCorrection(ctx, "a class such as test_A now has the label of train_A")
+			s.Notes.Correct(correction.PrefixedClasses)
 		}
 		return classes
 	}
 	classes := found.order(found.spellings())
 	if !found.haveSameLabels(classes, found.order(nil)) {
-		format.NoteCorrection(ctx, "a class whose name occurs in two Unicode forms now has one label")
+		s.Notes.Correct(correction.UnicodeClasses)
 	}
-	s.warnAboutClassOrder(ctx, found, classes)
+	s.warnAboutClassOrder(found, classes)
 	return classes
 }
 
@@ -182,7 +182,7 @@ func (s *search) findClasses(ctx context.Context, d *Found, splits splitFiles, d
 			}
 		}
 		if failure != nil {
-			s.doubtLabelsWithoutTraining(ctx, d, failure)
+			s.doubtLabelsWithoutTraining(d, failure)
 		}
 	}
 	found.trainingClutter = source.Filter(s.clutter, func(f *source.File) bool { return splitname.Has(s.relPath(*f), "train") })
@@ -199,7 +199,7 @@ func (s *search) findClasses(ctx context.Context, d *Found, splits splitFiles, d
 		classes, isAmbiguous = classify(own, samples, dir)
 	}
 	if isAmbiguous {
-		warnAboutListedDatasets(ctx, classes)
+		warnAboutListedDatasets(s.Notes, classes)
 	}
 	if len(siblings) > 0 && !splitDir.isNamedLikeSplit() && !sharesClass(found.train, classes) { // pretrain/ is unrelated to pretest/
 		siblings, found.wasTrainingOverlooked = nil, false
@@ -360,19 +360,19 @@ func (c classSets) haveSameLabels(a, b []string) bool {
 }
 
 // warnAboutClassOrder warns if classes, the result of found.order, is in an order that users may not expect.
-func (s *search) warnAboutClassOrder(ctx context.Context, found classSets, classes []string) {
+func (s *search) warnAboutClassOrder(found classSets, classes []string) {
 	numTraining := slices.IndexFunc(classes, func(name string) bool { return !found.train[name] })
 	if numTraining < 0 {
 		numTraining = len(classes)
 	}
 	extra := slices.DeleteFunc(slices.Clone(classes[numTraining:]), func(name string) bool { return !found.selected[name] })
 	if numTraining > 0 && len(extra) > 0 {
-		format.Warn(ctx, fmt.Sprintf("%s: the training split is missing %d of these classes, such as %q; "+
-			"they are numbered after the training classes", s.path, len(extra), extra[:min(5, len(extra))]))
+		s.Notes.Warnf("%s: the training split is missing %d of these classes, such as %q; "+
+			"they are numbered after the training classes", s.path, len(extra), extra[:min(5, len(extra))])
 	}
 	if a, b := findMisorderedPair(classes[:numTraining]); a != "" && strings.Trim(a, digits) == "" {
-		format.Warn(ctx, fmt.Sprintf("%s: classes are numbered in alphabetical order, so %s comes before %s; "+
-			"for numeric order, pad the names with zeros", s.path, a, b))
+		s.Notes.Warnf("%s: classes are numbered in alphabetical order, so %s comes before %s; "+
+			"for numeric order, pad the names with zeros", s.path, a, b)
 	}
 }
 

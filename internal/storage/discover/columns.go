@@ -16,9 +16,11 @@ import (
 
 	"github.com/shardfeed/shardfeed/internal/base/fault"
 	"github.com/shardfeed/shardfeed/internal/files/splitname"
+	"github.com/shardfeed/shardfeed/internal/rows/correction"
 	"github.com/shardfeed/shardfeed/internal/storage/discover/filelist"
 	"github.com/shardfeed/shardfeed/internal/storage/format"
 	"github.com/shardfeed/shardfeed/internal/storage/format/folder"
+	"github.com/shardfeed/shardfeed/internal/storage/note"
 	"github.com/shardfeed/shardfeed/internal/storage/source"
 )
 
@@ -36,7 +38,7 @@ func (s *search) findText(ctx context.Context, tables Found, columns format.Want
 		limit = maxStreamedRows
 	}
 	found, _ := source.CachedForFiles(ctx, fmt.Sprint("text", key, opts, limit), files, func() ([]byte, error) {
-		text, err := cmp.Or(tables.Format, folder.MetadataFormat(files[0].Name)).FindText(format.WithWarn(ctx, func(string) {}), files, opts, limit, match)
+		text, err := cmp.Or(tables.Format, folder.MetadataFormat(files[0].Name)).FindText(ctx, files, opts, limit, match)
 		return []byte(text), err
 	})
 	return string(found)
@@ -71,7 +73,7 @@ const splitColumnAdvice = "omit Options.Split, and select the rows by that colum
 func (s *search) doubtOutsidePaths(ctx context.Context, d *Found) {
 	if tables := (Found{Files: folder.MetadataFiles(d.Files)}); tables.Files != nil {
 		if name := s.findText(ctx, tables, format.Wanted{format.FileName}, "outside", folder.IsOutside); name != "" {
-			s.doubt(format.Doubt{Cause: fmt.Sprintf("%s: the rows would contain paths such as %q, not files", s.path, name), Advice: folder.OutsideAdvice})
+			s.doubt(note.Doubt{Cause: fmt.Sprintf("%s: the rows would contain paths such as %q, not files", s.path, name), Advice: folder.OutsideAdvice})
 		}
 	}
 }
@@ -100,7 +102,7 @@ func (s *search) addSharedMetadata(ctx context.Context, d *Found, selected, conf
 		if !isUsed {
 			continue
 		} else if unlisted != nil {
-			s.doubt(format.Doubt{
+			s.doubt(note.Doubt{
 				Cause:  fmt.Sprintf("%s lists no sample of the splits %q, so they would have no rows", table.Name, unlisted),
 				Advice: "open each split separately",
 			})
@@ -118,7 +120,7 @@ func (s *search) addSharedMetadata(ctx context.Context, d *Found, selected, conf
 		return selected
 	}
 	d.OtherSamples = slices.Compact(slices.Sorted(slices.Values(d.OtherSamples)))
-	format.NoteCorrectionAfterV13(ctx, "a split now gets its rows from the metadata file that lists its samples")
+	s.Notes.Correct(correction.SplitMetadata)
 	return source.Sorted(slices.Concat(selected, added, format.FilterByName(unassigned, format.IsMediaFile))) // the latter may be masks
 }
 

@@ -14,6 +14,7 @@ import (
 	"github.com/shardfeed/shardfeed/internal/storage/discover/filelist"
 	"github.com/shardfeed/shardfeed/internal/storage/format"
 	"github.com/shardfeed/shardfeed/internal/storage/format/all"
+	"github.com/shardfeed/shardfeed/internal/storage/note"
 	"github.com/shardfeed/shardfeed/internal/storage/source"
 )
 
@@ -39,7 +40,7 @@ func (s *search) doubtCompanions(read, config []source.File) {
 	} else if format.InMetaDir(read[0]) {
 		samples := format.FilterByName(config, format.MemoizeByExt(format.IsMediaFile))
 		if advice := all.AdviseListedSamples(samples, read); advice != "" {
-			s.doubt(format.Doubt{
+			s.doubt(note.Doubt{
 				Cause:  fmt.Sprintf("%s: the rows would come from a list of a split, and not from samples such as %s", s.path, samples[0].Name),
 				Files:  namesOf(read),
 				Advice: advice,
@@ -54,7 +55,7 @@ func (s *search) doubtSubmission(submissions, unread []source.File) {
 	if len(training) == 0 {
 		return
 	}
-	s.doubt(format.Doubt{
+	s.doubt(note.Doubt{
 		Cause:  fmt.Sprintf("%s: the rows would come from a sample submission, and not from %s", s.path, training[0].Name),
 		Files:  namesOf(submissions),
 		Advice: "unpack the training data, or convert it to a supported format, and open that",
@@ -85,7 +86,7 @@ func (s *search) doubtHiddenMedia(ctx context.Context, f *format.Format, read, s
 			return // the clips merely illustrate the table
 		}
 	}
-	s.doubt(format.Doubt{
+	s.doubt(note.Doubt{
 		Cause: fmt.Sprintf("%s: the rows would come from the table %s, and would lack the %s files", s.path, read[0].Name, format.MainMediaType(clips).Column),
 		Advice: fmt.Sprintf("to read those files, open %s; to read them with the table's columns, replace the table with %smetadata.csv, "+
 			"which must list their relative paths in the column file_name", format.SuggestByExt(clips, selected), s.base),

@@ -13,6 +13,7 @@ import (
 	"github.com/shardfeed/shardfeed/internal/encoding/stabletext"
 	"github.com/shardfeed/shardfeed/internal/storage/format"
 	"github.com/shardfeed/shardfeed/internal/storage/format/folder"
+	"github.com/shardfeed/shardfeed/internal/storage/note"
 	"github.com/shardfeed/shardfeed/internal/storage/source"
 )
 
@@ -24,10 +25,10 @@ const maxComparedFiles = 3
 
 // checkCopies raises a doubt if a selected data file or directory is a copy of another.
 func (s *search) checkCopies(ctx context.Context, d *Found, f *format.Format) {
-	if d.Choice.Check(format.Doubt{}) == nil || f.HasManifest { // saves the reads
+	if d.Choice.Check(note.Doubt{}) == nil || f.HasManifest { // saves the reads
 		return
 	}
-	repeatsRows := func(pair filePair) bool { return s.haveSameContents(ctx, pair) && hasRows(ctx, f, *pair.copy) }
+	repeatsRows := func(pair filePair) bool { return s.haveSameContents(ctx, pair) && hasRows(ctx, s.Notes, f, *pair.copy) }
 	if doubt, ok := s.findCopy(f, d.Files, repeatsRows); ok {
 		s.doubt(doubt)
 	}
@@ -35,7 +36,7 @@ func (s *search) checkCopies(ctx context.Context, d *Found, f *format.Format) {
 
 // findCopy returns the doubt about the first copy among the selected files, which have the format f. areEqual compares
 // the contents of a suspected pair.
-func (s *search) findCopy(f *format.Format, selected []source.File, areEqual func(filePair) bool) (format.Doubt, bool) {
+func (s *search) findCopy(f *format.Format, selected []source.File, areEqual func(filePair) bool) (note.Doubt, bool) {
 	// Two samples may well be equal, so only a directory of them counts. Likewise, equal labels may be stored beside
 	// different arrays.
 	areSamples := f.Folder
@@ -58,7 +59,7 @@ func (s *search) findCopy(f *format.Format, selected []source.File, areEqual fun
 			return s.describeCopy(c, example, isWhole, suspects, selected), true
 		}
 	}
-	return format.Doubt{}, false
+	return note.Doubt{}, false
 }
 
 func isArrayFile(name string) bool { return format.HasSuffix(name, []string{".npy", ".npz", "-ubyte"}) }
@@ -79,8 +80,8 @@ func (c *suspect) confirm(areEqual func(filePair) bool, needsAll bool) (example 
 
 // describeCopy returns the doubt about c, which is one of the suspects among files. example is a pair of equal files,
 // and isWhole indicates that no pair was found to differ.
-func (s *search) describeCopy(c *suspect, example filePair, isWhole bool, suspects []*suspect, files []source.File) format.Doubt {
-	doubt := format.Doubt{
+func (s *search) describeCopy(c *suspect, example filePair, isWhole bool, suspects []*suspect, files []source.File) note.Doubt {
+	doubt := note.Doubt{
 		Cause:  fmt.Sprintf("%s is a copy of %s, so its rows would be read twice", example.copy.Name, example.original.Name),
 		Advice: fmt.Sprintf("remove %s from the dataset", example.copy.Name),
 	}

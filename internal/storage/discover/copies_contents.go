@@ -10,6 +10,7 @@ import (
 	"github.com/zeebo/xxh3"
 
 	"github.com/shardfeed/shardfeed/internal/storage/format"
+	"github.com/shardfeed/shardfeed/internal/storage/note"
 	"github.com/shardfeed/shardfeed/internal/storage/source"
 )
 
@@ -99,12 +100,12 @@ func openRanges(ctx context.Context, f source.File, decompresses bool, ranges []
 
 // hasRows reports whether a file of the format f may contain rows. Writers leave parts with only a header, which are
 // all equal.
-func hasRows(ctx context.Context, f *format.Format, file source.File) bool {
+func hasRows(ctx context.Context, notes note.Sink, f *format.Format, file source.File) bool {
 	if f.Folder {
 		return true
 	}
 	if format.HasSuffix(file.Name, []string{".parquet", ".arrow", ".feather"}) {
-		parts, err := f.Parts(ctx, &format.Set{Files: []source.File{file}})
+		parts, err := f.Parts(ctx, notes, &format.Set{Files: []source.File{file}})
 		return err != nil || slices.ContainsFunc(parts, func(p format.Part) bool { return p.Rows != 0 })
 	}
 	head, err := format.Head(ctx, file)

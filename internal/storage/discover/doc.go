@@ -32,7 +32,7 @@
 //
 // A file that looks like data is never skipped silently. It is read, belongs to another split or config, or
 // is reported (unread.go), as a doubt if it is of the same kind as the data (omitted.go).
-// Warnings go to format.Warn.
+// Warnings and corrections go to Options.Notes.
 //
 // # Splits
 //

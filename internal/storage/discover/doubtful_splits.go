@@ -16,6 +16,7 @@ import (
 	"github.com/shardfeed/shardfeed/internal/storage/discover/filelist"
 	"github.com/shardfeed/shardfeed/internal/storage/format"
 	"github.com/shardfeed/shardfeed/internal/storage/format/folder"
+	"github.com/shardfeed/shardfeed/internal/storage/note"
 	"github.com/shardfeed/shardfeed/internal/storage/source"
 )
 
@@ -280,7 +281,7 @@ func (s *search) doubtSelection(g splitGuess, data dataListing) error {
 			advice = `to read all files but those named like held-out data, move those away, and set Options.Split to "*"`
 		}
 	}
-	return s.doubtDivision(data, format.Doubt{
+	return s.doubtDivision(data, note.Doubt{
 		Cause: fmt.Sprintf("%s: the split %q is selected by a word in names such as %s, which may not denote a split, "+
 			"so it would have only %d of the %d files, and omit the others",
 			s.path, cmp.Or(s.Split, requested[0]), selectedName, len(selected), len(data.relPaths)),
@@ -329,7 +330,7 @@ func (s *search) doubtHoldoutFiles(data dataListing) {
 	if len(heldOut) == 0 || len(training) == 0 || haveFreeNames(data.relPaths) {
 		return
 	}
-	s.doubt(format.Doubt{
+	s.doubt(note.Doubt{
 		Cause:        fmt.Sprintf("%s: files such as %s would be read together with names that suggest held-out data", s.path, s.relPath(training[0])),
 		Files:        namesOf(heldOut),
 		Advice:       s.adviseTrainingFiles(training),
@@ -349,7 +350,7 @@ func (s *search) doubtNamedFiles(g splitGuess, data dataListing) {
 	if format.IsSmallMinority(len(training), len(data.read)) {
 		training = s.filesNotHeldOut(data, g.rule)
 	}
-	s.doubt(format.Doubt{
+	s.doubt(note.Doubt{
 		Cause:        fmt.Sprintf("%s: files such as %s would be read together with names that suggest the splits %q", s.path, g.unassigned[0], g.names),
 		Files:        namesOf(named),
 		Advice:       s.adviseTrainingFiles(training),

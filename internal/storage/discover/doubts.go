@@ -7,11 +7,12 @@ import (
 
 	"github.com/shardfeed/shardfeed/internal/storage/discover/filelist"
 	"github.com/shardfeed/shardfeed/internal/storage/format"
+	"github.com/shardfeed/shardfeed/internal/storage/note"
 	"github.com/shardfeed/shardfeed/internal/storage/source"
 )
 
 // doubt records a reason to refuse the files that are being selected. The search continues, and settleDoubts decides.
-func (s *search) doubt(d format.Doubt) { s.doubts = append(s.doubts, d) }
+func (s *search) doubt(d note.Doubt) { s.doubts = append(s.doubts, d) }
 
 // newChoice describes how definitely the user has chosen the selected files, which are some of those in splits.
 func (s *search) newChoice(splits splitFiles, selected []source.File) format.Choice {
@@ -28,13 +29,13 @@ func (s *search) newChoice(splits splitFiles, selected []source.File) format.Cho
 }
 
 // settleDoubts returns the error for the first recorded doubt that d.Choice leaves open. During verification, it stores
-// all such errors in d.Doubts instead. Doubts about held-out data come first, because reading exactly the selected
+// all such doubts in d.Doubts instead. Doubts about held-out data come first, because reading exactly the selected
 // files, as the errors of other doubts suggest, would then train on it.
 func (s *search) settleDoubts(d *Found) error {
 	if s.unpacking != nil {
 		s.adviseUnpacking(d)
 	}
-	var heldOut, others []format.Doubt
+	var heldOut, others []note.Doubt
 	for _, doubt := range s.doubts {
 		if doubt.MayBeHeldOut {
 			heldOut = append(heldOut, doubt)
@@ -48,7 +49,7 @@ func (s *search) settleDoubts(d *Found) error {
 		if err != nil && !s.Verifying {
 			return fmt.Errorf("shards: %w", err)
 		} else if err != nil {
-			d.Doubts = append(d.Doubts, err)
+			d.Doubts = append(d.Doubts, note.Note{Kind: note.KindDoubt, File: s.path, Text: err.Error(), Err: err})
 		}
 	}
 	return nil

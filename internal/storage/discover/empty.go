@@ -1,7 +1,6 @@
 package discover
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"path"
@@ -11,6 +10,7 @@ import (
 	"github.com/shardfeed/shardfeed/internal/storage/discover/filelist"
 	"github.com/shardfeed/shardfeed/internal/storage/format"
 	"github.com/shardfeed/shardfeed/internal/storage/index"
+	"github.com/shardfeed/shardfeed/internal/storage/note"
 	"github.com/shardfeed/shardfeed/internal/storage/source"
 )
 
@@ -44,7 +44,7 @@ func (s *search) checkEmptyFiles(d *Found, f *format.Format) {
 	if isUnreadable && (isListed || len(empty) == len(d.Files) || s.SkipBad > 0) {
 		return // the reader reports the file, or counts it as bad
 	}
-	doubt := format.Doubt{
+	doubt := note.Doubt{
 		Cause:  empty[0].Name + " has 0 bytes and may be an incomplete copy, so rows would be missing",
 		Advice: "copy it again, or remove it if it is meant to be empty",
 	}
@@ -60,7 +60,7 @@ func (s *search) checkEmptyFiles(d *Found, f *format.Format) {
 }
 
 // warnEmptyFiles warns about files that are unexpectedly empty.
-func warnEmptyFiles(ctx context.Context, files []source.File) {
+func warnEmptyFiles(notes note.Sink, files []source.File) {
 	emptied := source.Filter(files, func(f *source.File) bool { return IsUnexpectedlyEmpty(*f) })
 	if len(emptied) == 0 {
 		return
@@ -69,16 +69,16 @@ func warnEmptyFiles(ctx context.Context, files []source.File) {
 	if len(emptied) > 1 {
 		message += fmt.Sprintf(" (%d files have 0 bytes; run shardfeed verify to list them)", len(emptied))
 	}
-	format.Warn(ctx, message)
+	notes.Warn(message)
 }
 
 // warnEmptyFilesInIndex warns about unexpectedly empty files listed in the index x.
-func warnEmptyFilesInIndex(ctx context.Context, x *index.Index) {
+func warnEmptyFilesInIndex(notes note.Sink, x *index.Index) {
 	var empty []source.File
 	for i, size := range x.Files.Sizes {
 		if size == 0 {
 			empty = append(empty, source.File{Name: x.Files.Names[i]})
 		}
 	}
-	warnEmptyFiles(ctx, empty)
+	warnEmptyFiles(notes, empty)
 }

@@ -13,7 +13,7 @@ import (
 	"github.com/shardfeed/shardfeed/internal/base/lazy"
 	"github.com/shardfeed/shardfeed/internal/base/parallel"
 	"github.com/shardfeed/shardfeed/internal/storage/discover/filelist"
-	"github.com/shardfeed/shardfeed/internal/storage/format"
+	"github.com/shardfeed/shardfeed/internal/storage/note"
 	"github.com/shardfeed/shardfeed/internal/storage/source"
 )
 
@@ -102,7 +102,7 @@ func (s *search) doubtHeldOutArchives(selected []source.File, splitOf map[string
 	if p, ok := s.suggestPattern(training); ok {
 		advice = fmt.Sprintf("to read the training files alone, open %s", p)
 	}
-	s.doubt(format.Doubt{
+	s.doubt(note.Doubt{
 		Cause:        fmt.Sprintf("%s: the training shards would be read together with shards that Megatron Energon lists in %s as other splits", s.path, list),
 		Files:        namesOf(heldOut),
 		Advice:       advice,

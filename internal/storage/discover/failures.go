@@ -14,7 +14,7 @@ import (
 	"github.com/shardfeed/shardfeed/internal/base/lazy"
 	"github.com/shardfeed/shardfeed/internal/files/slashpath"
 	"github.com/shardfeed/shardfeed/internal/storage/discover/tablelog"
-	"github.com/shardfeed/shardfeed/internal/storage/format"
+	"github.com/shardfeed/shardfeed/internal/storage/note"
 	"github.com/shardfeed/shardfeed/internal/storage/source"
 )
 
@@ -28,13 +28,14 @@ type failureLog struct {
 	warnings []string
 }
 
-// watch returns a context that adds to the log. Its warnings still reach the user.
-func (l *failureLog) watch(parent context.Context) context.Context {
-	ctx := format.WithWarn(parent, func(message string) {
-		format.Warn(parent, message)
+// watch returns a context that adds its failures to the log, and makes notes add their text to it too.
+func (l *failureLog) watch(ctx context.Context, notes *note.Sink) context.Context {
+	parent := *notes
+	*notes = parent.Redirect(func(n note.Note) {
+		parent.Add(n)
 		l.mu.Lock()
 		defer l.mu.Unlock()
-		l.warnings = append(l.warnings, message)
+		l.warnings = append(l.warnings, n.Text)
 	})
 	return source.WatchFailures(ctx, func(err error) {
 		if fault.IsStorageFailure(err) {
@@ -69,11 +70,11 @@ func (l *failureLog) unreported(s *search, result error) []error {
 
 // reportFailures raises a doubt about d if one of failures may have hidden a file that describes the dataset.
 // Otherwise, or if the user has settled that doubt, it warns.
-func (s *search) reportFailures(ctx context.Context, d *Found, failures []error) error {
+func (s *search) reportFailures(d *Found, failures []error) error {
 	if i := slices.IndexFunc(failures, s.mayHideDescription); i >= 0 && d.Index == nil {
 		mayHaveLog := slices.ContainsFunc(d.Files, func(f source.File) bool { return tablelog.MayBelongToTable(&f) })
 		d.Choice.HasLog = d.Choice.HasLog || mayHaveLog
-		s.doubt(format.Doubt{
+		s.doubt(note.Doubt{
 			Cause:  fmt.Sprintf("%s: cannot read a file or directory that may affect which rows belong to the dataset: %v", s.path, failures[i]),
 			Advice: "make it readable, and try again",
 		})
@@ -81,7 +82,7 @@ func (s *search) reportFailures(ctx context.Context, d *Found, failures []error)
 			return err
 		}
 	}
-	format.Warn(ctx, fmt.Sprintf("%s: cannot read a file or directory near the data, so it was not checked: %v", s.path, failures[0]))
+	s.Notes.Warnf("%s: cannot read a file or directory near the data, so it was not checked: %v", s.path, failures[0])
 	return nil
 }
 

@@ -6,12 +6,14 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/shardfeed/shardfeed/internal/rows/correction"
 	"github.com/shardfeed/shardfeed/internal/storage/discover/filelist"
 	"github.com/shardfeed/shardfeed/internal/storage/format"
 	"github.com/shardfeed/shardfeed/internal/storage/format/arrow"
 	"github.com/shardfeed/shardfeed/internal/storage/format/folder"
 	"github.com/shardfeed/shardfeed/internal/storage/index"
 	"github.com/shardfeed/shardfeed/internal/storage/index/manifest"
+	"github.com/shardfeed/shardfeed/internal/storage/note"
 	"github.com/shardfeed/shardfeed/internal/storage/source"
 )
 
@@ -27,9 +29,10 @@ type Options struct {
 	Split, Config string
 	Format        format.Options
 	Unread        func(file string) // called for each apparent data file that is not read; must not be nil
-	Indexing      bool              // an index is being built, so row counts in WebDataset shard lists are trusted
-	Reading       bool              // the data is opened for reading, so SkipBad may cover missing shards
-	Verifying     bool              // the data is being verified, so the caller reports empty files itself
+	Notes         note.Sink
+	Indexing      bool // an index is being built, so row counts in WebDataset shard lists are trusted
+	Reading       bool // the data is opened for reading, so SkipBad may cover missing shards
+	Verifying     bool // the data is being verified, so the caller reports empty files itself
 	SkipBad       int
 	Columns       []string
 	Streaming     bool   // a stream is being opened; it shuffles files, and counts a missing file as one bad row
@@ -72,8 +75,8 @@ type Found struct {
 	Card CardSettings
 	// Choice settles the doubts that arise when the files are read.
 	Choice format.Choice
-	// Doubts contains the errors for which the files would be refused. It is set only if Options.Verifying is.
-	Doubts []error
+	// Doubts contains the doubts for which the files would be refused. It is set only if Options.Verifying is.
+	Doubts []note.Note
 }
 
 // Lost describes a file that was expected in a listing but does not exist.
@@ -104,7 +107,7 @@ func FindAll(ctx context.Context, name string, opts Options) ([]*Found, error) {
 // runSearch implements Find and FindAll. It reports a storage failure that the search has otherwise passed over.
 func runSearch(ctx context.Context, name string, opts Options, allConfigs bool) (s *search, all []*Found, err error) {
 	var failures failureLog
-	watched := failures.watch(ctx)
+	watched := failures.watch(ctx, &opts.Notes)
 	if s, err = startSearch(watched, name, opts); err == nil {
 		s.failures = &failures
 		all, err = s.find(watched, allConfigs)
@@ -115,7 +118,7 @@ func runSearch(ctx context.Context, name string, opts Options, allConfigs bool) 
 	case err != nil: // the failure may be the true cause
 		return nil, nil, fmt.Errorf("%w (this may be due to an earlier error: %w)", err, unreported[0])
 	case len(all) > 0:
-		err = s.reportFailures(ctx, all[0], unreported)
+		err = s.reportFailures(all[0], unreported)
 	}
 	return s, all, err
 }
@@ -195,7 +198,7 @@ func (s *search) splitsOfConfig(ctx context.Context, c config) (splitFiles, erro
 // the set of files selected for earlier configs: those files are skipped, and the new ones are added to it. The
 // result is nil if no new data files remain.
 func (s *search) findInConfig(ctx context.Context, c config, seen map[string]bool) (*Found, error) {
-	s.warnEmptySplits(ctx, c)
+	s.warnEmptySplits(c)
 	splits, err := s.splitsOfConfig(ctx, c)
 	chosen := c.files
 	if err == nil && s.Split != EveryFile {
@@ -255,15 +258,15 @@ func (s *search) findInConfig(ctx context.Context, c config, seen map[string]boo
 	if err := s.checkSplitColumn(ctx, &d, f, c, splits); err != nil {
 		return nil, err
 	}
-	f.WarnUnused(ctx, s.Format, d.Files)
+	f.WarnUnused(s.Notes, s.Format, d.Files)
 	isOrderedByName := !f.Folder && !f.HasManifest && !s.Streaming
 	if isOrderedByName && !containsOnlyResults(d.Files) { // the order of a job's results has no meaning
-		warnNonNumericOrder(ctx, d.Files)
+		warnNonNumericOrder(s.Notes, d.Files)
 	}
 	s.checkCopies(ctx, &d, f)
-	s.noteSkippedClutter(ctx, c, f, d.Files)
+	s.noteSkippedClutter(c, f, d.Files)
 	if i := slices.IndexFunc(d.Files, source.File.IsBehindMarker); i >= 0 {
-		format.NoteCorrection(ctx, "an empty object no longer hides the files in the folder "+d.Files[i].Root)
+		s.Notes.Correct(correction.EmptyObject.With(d.Files[i].Root))
 	}
 	s.checkAbsentFiles(c, f, d.Files)
 	s.checkUnfinishedJobs(ctx, d.Files)
@@ -271,7 +274,7 @@ func (s *search) findInConfig(ctx context.Context, c config, seen map[string]boo
 	if !s.Verifying {
 		s.checkEmptyFiles(&d, f)
 	} else {
-		s.warnNumberingGaps(ctx, f, d.Files)
+		s.warnNumberingGaps(f, d.Files)
 	}
 	if err := s.addBrokenLinks(&d, f); err != nil {
 		return nil, err

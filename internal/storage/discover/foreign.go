@@ -10,8 +10,10 @@ import (
 
 	"github.com/shardfeed/shardfeed/internal/base/fault"
 	"github.com/shardfeed/shardfeed/internal/base/lazy"
+	"github.com/shardfeed/shardfeed/internal/rows/correction"
 	"github.com/shardfeed/shardfeed/internal/storage/discover/filelist"
 	"github.com/shardfeed/shardfeed/internal/storage/format"
+	"github.com/shardfeed/shardfeed/internal/storage/note"
 	"github.com/shardfeed/shardfeed/internal/storage/source"
 )
 
@@ -165,10 +167,10 @@ func (s *search) excludeForeign(ctx context.Context, d *Found, chosen []source.F
 	isTokenizerFile := func(f source.File) bool { return format.HasSuffix(f.Name, []string{".json", ".txt"}) }
 	isTokenizer := foreign.kind.name == modelKind && len(slices.DeleteFunc(slices.Clone(all), isTokenizerFile)) == 0
 	if len(foreign.files) < len(d.Files) || isTokenizer && slices.ContainsFunc(rest, isData) {
-		f, files, err := DetectFormat(ctx, s.path, rest, s.Format)
+		f, files, err := DetectFormat(ctx, s.Notes, s.path, rest, s.Format)
 		if err == nil {
 			if len(foreign.files) < len(d.Files) || !s.isDir || s.Split == EveryFile { // otherwise v0.12.0 has refused the path
-				format.NoteCorrection(ctx, fmt.Sprintf("%s belongs to %s, and is no longer read", foreign.files[0].Name, foreign.kind.name))
+				s.Notes.Correct(correction.ForeignFiles.With(foreign.files[0].Name, foreign.kind.name))
 			}
 			d.Format, d.Files = f, files
 			return all, nil
@@ -179,7 +181,7 @@ func (s *search) excludeForeign(ctx context.Context, d *Found, chosen []source.F
 	if s.isDir && s.Split != EveryFile && s.Format.TokenType == 0 {
 		return nil, foreign.unsupportedError(s.path)
 	}
-	s.doubt(format.Doubt{
+	s.doubt(note.Doubt{
 		Cause:  fmt.Sprintf("%s: the selected files belong to %s, and may contain only metadata", s.path, foreign.kind.name),
 		Files:  namesOf(foreign.files),
 		Advice: foreign.kind.advice,

@@ -9,17 +9,19 @@ import (
 	"strings"
 	"unicode/utf8"
 
+	"github.com/shardfeed/shardfeed/internal/rows/correction"
 	"github.com/shardfeed/shardfeed/internal/storage/format"
 	"github.com/shardfeed/shardfeed/internal/storage/format/all"
 	"github.com/shardfeed/shardfeed/internal/storage/format/csv"
 	"github.com/shardfeed/shardfeed/internal/storage/format/text"
+	"github.com/shardfeed/shardfeed/internal/storage/note"
 	"github.com/shardfeed/shardfeed/internal/storage/source"
 )
 
 // DetectFormat determines the data format of files, and returns it with the subset of files in that format. path is
 // used in error messages.
-func DetectFormat(ctx context.Context, path string, files []source.File, opts format.Options) (*format.Format, []source.File, error) {
-	f, read, err := all.Choose(ctx, files, opts)
+func DetectFormat(ctx context.Context, notes note.Sink, path string, files []source.File, opts format.Options) (*format.Format, []source.File, error) {
+	f, read, err := all.Choose(ctx, notes, files, opts)
 	if errors.Is(err, all.ErrUnknown) {
 		if photos := format.FilterByName(files, format.IsHEIC); photos != nil {
 			name := format.SummarizeNames(photos[0].Name, len(photos))
@@ -40,7 +42,7 @@ func DetectFormat(ctx context.Context, path string, files []source.File, opts fo
 		return nil, nil, fmt.Errorf("shards: %w", err)
 	}
 	if opts.Format == "" && len(read) > 0 {
-		f = recognizeText(ctx, f, read)
+		f = recognizeText(ctx, notes, f, read)
 	}
 	return f, read, nil
 }
@@ -48,14 +50,14 @@ func DetectFormat(ctx context.Context, path string, files []source.File, opts fo
 // detectFormat calls DetectFormat on the selected files. If their format is unknown, it looks for a likely cause to
 // report: another library's unsupported layout, or empty files.
 func (s *search) detectFormat(ctx context.Context, selected []source.File) (*format.Format, []source.File, error) {
-	f, read, err := DetectFormat(ctx, s.path, selected, s.Format)
+	f, read, err := DetectFormat(ctx, s.Notes, s.path, selected, s.Format)
 	if !errors.Is(err, all.ErrUnknown) {
 		return f, read, err
 	}
 	if foreign := s.findForeignFiles(ctx, selected); foreign.kind != nil && s.isDir {
 		return nil, nil, foreign.unsupportedError(s.path)
 	}
-	warnEmptyFiles(ctx, selected)
+	warnEmptyFiles(s.Notes, selected)
 	return nil, nil, err
 }
 
@@ -65,7 +67,7 @@ const textAdvice = `to read a table, set Options.Format to "csv"; ` +
 
 // recognizeText returns the text format if files, which were detected as format f, are text files with the extension of
 // headerless audio, such as WikiText's wiki.train.raw. Otherwise it returns f.
-func recognizeText(ctx context.Context, f *format.Format, files []source.File) *format.Format {
+func recognizeText(ctx context.Context, notes note.Sink, f *format.Format, files []source.File) *format.Format {
 	isRaw := f.Folder && !slices.ContainsFunc(files, func(file source.File) bool { return format.Ext(file.Name) != ".raw" })
 	if !isRaw && !f.Unparsed {
 		return f
@@ -76,11 +78,11 @@ func recognizeText(ctx context.Context, f *format.Format, files []source.File) *
 	}
 	hasWords := bytes.ContainsAny(head, " \n") && !bytes.ContainsRune(head, 0x7f) // silence in 8-bit audio may be printable
 	if isRaw && hasWords && !files[0].IsMember() && looksLikeText(ctx, files[0]) {
-		format.NoteCorrection(ctx, "a text file with the extension .raw is no longer read as audio")
+		notes.Correct(correction.RawText)
 		return text.Format
 	}
 	if !isRaw && csv.WasMistakenForTable(head) {
-		format.NoteCorrection(ctx, "text with special tokens is no longer read as a table")
+		notes.Correct(correction.SpecialTokens)
 	}
 	return f
 }

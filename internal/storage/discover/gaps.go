@@ -1,8 +1,6 @@
 package discover
 
 import (
-	"context"
-	"fmt"
 	"path"
 	"slices"
 	"strconv"
@@ -37,7 +35,7 @@ func parsePlainSeries(f *source.File) (_ plainSeries, number int, ok bool) {
 
 // warnNumberingGaps warns if a few numbers are missing from a sequence of files such as 00000.tar, 00001.tar and so
 // on. A gap may be intentional, so this check runs only during verification and never fails.
-func (s *search) warnNumberingGaps(ctx context.Context, f *format.Format, selected []source.File) {
+func (s *search) warnNumberingGaps(f *format.Format, selected []source.File) {
 	isSubset := strings.ContainsAny(s.pattern, "[{")
 	isListed := f.HasManifest || len(s.tables) > 0
 	if f.Folder || isListed || isSubset {
@@ -64,8 +62,8 @@ func (s *search) warnNumberingGaps(ctx context.Context, f *format.Format, select
 			continue
 		}
 		if s.common.Manifests.ByDir[slashpath.Clean(series.dir)] == nil && !lastDate().MatchString(path.Base(selected[i].Name)) {
-			format.Warn(ctx, fmt.Sprintf("%s%s: the shard numbers are consecutive, except that these are missing: %s; "+
-				"check that all files were copied", series.dir, series.pattern, strings.Join(missing, ", ")))
+			s.Notes.Warnf("%s%s: the shard numbers are consecutive, except that these are missing: %s; "+
+				"check that all files were copied", series.dir, series.pattern, strings.Join(missing, ", "))
 		}
 	}
 }

@@ -10,9 +10,9 @@ import (
 
 	"github.com/shardfeed/shardfeed/internal/storage/columns/histogram"
 	"github.com/shardfeed/shardfeed/internal/storage/discover/filelist"
-	"github.com/shardfeed/shardfeed/internal/storage/format"
 	"github.com/shardfeed/shardfeed/internal/storage/format/ipcfile"
 	"github.com/shardfeed/shardfeed/internal/storage/index/manifest"
+	"github.com/shardfeed/shardfeed/internal/storage/note"
 	"github.com/shardfeed/shardfeed/internal/storage/source"
 )
 
@@ -39,12 +39,12 @@ func (d *Found) ArrowFiles() (files []source.File) {
 
 // Histograms reads the sequence length histograms stored next to shards. It returns nil if any shard has no
 // histogram.
-func Histograms(ctx context.Context, shards []source.File) (all []histogram.Shard, err error) {
+func Histograms(ctx context.Context, notes note.Sink, shards []source.File) (all []histogram.Shard, err error) {
 	dirs := map[string]map[nameAndSize]histogram.Shard{}
 	for _, f := range shards {
 		dir, name := filepath.Split(f.Name)
 		if dirs[dir] == nil {
-			if dirs[dir], err = readDirHistograms(ctx, f); err != nil {
+			if dirs[dir], err = readDirHistograms(ctx, notes, f); err != nil {
 				return nil, err
 			}
 		}
@@ -64,7 +64,7 @@ type nameAndSize struct {
 
 // readDirHistograms reads the sequence length histograms of all shards in the same directory as shard. It returns nil
 // if they are missing or do not match the directory's manifest.
-func readDirHistograms(ctx context.Context, shard source.File) (map[nameAndSize]histogram.Shard, error) {
+func readDirHistograms(ctx context.Context, notes note.Sink, shard source.File) (map[nameAndSize]histogram.Shard, error) {
 	name, data, err := readSiblingFile(ctx, shard, histogram.FileName)
 	var text []byte
 	if err == nil {
@@ -76,7 +76,7 @@ func readDirHistograms(ctx context.Context, shard source.File) (map[nameAndSize]
 		return nil, damaged
 	} else if err != nil { // not fatal: the lengths can be computed from the rows, which may be cached
 		if !errors.Is(err, fs.ErrNotExist) && ctx.Err() == nil {
-			format.Warn(ctx, fmt.Sprintf("ignoring the stored sequence lengths: %v", err))
+			notes.Warnf("ignoring the stored sequence lengths: %v", err)
 		}
 		return nil, context.Cause(ctx)
 	}
@@ -95,7 +95,7 @@ func readDirHistograms(ctx context.Context, shard source.File) (map[nameAndSize]
 		}
 	}
 	if len(found) < len(index.Shards) {
-		format.Warn(ctx, name+": ignoring this file of precomputed sequence lengths because it does not match the dataset's current shards")
+		notes.Warn(name + ": ignoring this file of precomputed sequence lengths because it does not match the dataset's current shards")
 		return nil, nil
 	}
 	return found, nil
@@ -125,7 +125,7 @@ type HistogramLoader func(context.Context) ([]histogram.Shard, error)
 
 // HistogramLoader returns a function that reads the dataset's sequence-length histograms on demand. openCtx
 // supplies the settings for remote files; its cancellation is ignored.
-func (d *Found) HistogramLoader(openCtx context.Context) HistogramLoader {
+func (d *Found) HistogramLoader(openCtx context.Context, notes note.Sink) HistogramLoader {
 	files, index := d.ArrowFiles(), d.Index
 	return func(caller context.Context) ([]histogram.Shard, error) {
 		ctx, cancel := context.WithCancelCause(context.WithoutCancel(openCtx))
@@ -134,6 +134,6 @@ func (d *Found) HistogramLoader(openCtx context.Context) HistogramLoader {
 		if index != nil {
 			return index.ReadLengths(ctx)
 		}
-		return Histograms(ctx, files)
+		return Histograms(ctx, notes, files)
 	}
 }

@@ -18,6 +18,7 @@ import (
 	"github.com/shardfeed/shardfeed/internal/storage/format/webdataset"
 	"github.com/shardfeed/shardfeed/internal/storage/index"
 	"github.com/shardfeed/shardfeed/internal/storage/index/manifest"
+	"github.com/shardfeed/shardfeed/internal/storage/note"
 	"github.com/shardfeed/shardfeed/internal/storage/source"
 )
 
@@ -40,16 +41,16 @@ func (s *search) tryOpenIndex(ctx context.Context) (*Found, error) {
 		if err != nil {
 			return nil, fault.MarkUnreadable(err)
 		}
-		warnEmptyFilesInIndex(ctx, x)
-		for _, warning := range x.Outdated.FileDoubts {
-			format.Warn(ctx, warning+", and then create the index again")
+		warnEmptyFilesInIndex(s.Notes, x)
+		for _, doubt := range x.Outdated.FileDoubts {
+			s.Notes.Add(note.Note{Kind: note.KindDoubt, File: s.path, Text: doubt + ", and then create the index again"})
 		}
 		for _, reason := range x.Corrections {
-			format.NoteCorrection(ctx, reason)
+			s.Notes.Correct(note.ParseCorrection(reason))
 		}
 		return &Found{Index: x}, nil
 	} else if !s.describesText() && (s.Indexing || bytes.Contains(head, []byte(`"wids_version"`))) {
-		return findFromWids(ctx, f)
+		return findFromWids(ctx, s.Notes, f)
 	}
 	return nil, nil
 }
@@ -127,7 +128,7 @@ func (s *search) knownRowCounts(ctx context.Context, d *Found, dataFormat *forma
 	if dataFormat.Wids && shouldReadLists {
 		lists := slices.DeleteFunc(slices.Clone(s.files), func(f source.File) bool { return !strings.HasPrefix(displayExt(f.Name), ".json") })
 		for i := 0; i < min(len(lists), maxProbedFiles) && rows == nil; i++ {
-			rows = widsCounts(ctx, readWids(ctx, lists[i]), lists[i], d.Files)
+			rows = widsCounts(ctx, s.Notes, readWids(ctx, lists[i]), lists[i], d.Files)
 		}
 		if !s.Verifying && !remote { // local rows are cheap to count, so the list was read only to check file sizes
 			return nil
@@ -171,13 +172,13 @@ func (w widsShard) relPath(list source.File) string {
 
 // widsCounts returns the row count of each file according to a WebDataset shard list, or nil if the list does not
 // match files. It warns about files whose size differs from the listed size.
-func widsCounts(ctx context.Context, shards []widsShard, list source.File, files []source.File) (rows []int) {
+func widsCounts(ctx context.Context, notes note.Sink, shards []widsShard, list source.File, files []source.File) (rows []int) {
 	dir, _ := path.Split(list.Name)
 	byName := map[string]widsShard{}
 	for _, w := range shards {
 		byName[dir+w.relPath(list)] = w
 	}
-	if !filelist.CompareSizes(ctx, files, list.Name, func(f source.File) int64 { return byName[f.Name].Bytes }) {
+	if !filelist.CompareSizes(ctx, notes, files, list.Name, func(f source.File) int64 { return byName[f.Name].Bytes }) {
 		return nil
 	}
 	for _, f := range files {
@@ -193,7 +194,7 @@ func widsCounts(ctx context.Context, shards []widsShard, list source.File, files
 
 // findFromWids returns the dataset described by a WebDataset (wids) shard list, or nil if list is not a shard list.
 // The tar files are looked up in the list's directory.
-func findFromWids(ctx context.Context, list source.File) (*Found, error) {
+func findFromWids(ctx context.Context, notes note.Sink, list source.File) (*Found, error) {
 	shards := readWids(ctx, list)
 	if len(shards) == 0 {
 		return nil, nil
@@ -206,5 +207,5 @@ func findFromWids(ctx context.Context, list source.File) (*Found, error) {
 	if err != nil {
 		return nil, fmt.Errorf("%s: cannot access a tar file named in this shard list (the tar files must be in the list's directory): %w", list.Name, err)
 	}
-	return &Found{Files: files, Format: webdataset.Format, Counts: widsCounts(ctx, shards, list, files)}, nil
+	return &Found{Files: files, Format: webdataset.Format, Counts: widsCounts(ctx, notes, shards, list, files)}, nil
 }

@@ -14,10 +14,12 @@ import (
 	"github.com/shardfeed/shardfeed/internal/base/fault"
 	"github.com/shardfeed/shardfeed/internal/files/slashpath"
 	"github.com/shardfeed/shardfeed/internal/files/splitname"
+	"github.com/shardfeed/shardfeed/internal/rows/correction"
 	"github.com/shardfeed/shardfeed/internal/storage/discover/filelist"
 	"github.com/shardfeed/shardfeed/internal/storage/format"
 	"github.com/shardfeed/shardfeed/internal/storage/format/all"
 	"github.com/shardfeed/shardfeed/internal/storage/format/folder"
+	"github.com/shardfeed/shardfeed/internal/storage/note"
 	"github.com/shardfeed/shardfeed/internal/storage/source"
 )
 
@@ -105,17 +107,17 @@ func (s *search) inferSplits(ctx context.Context, files []source.File, dir strin
 		return s.groupBySplit(data, s.withUserSplits(guess))
 	}
 	if s.Split == allSplits && len(guess.names) > 0 && guess.unassigned != nil && s.hasTableLog(s.filesOfSplit(data, guess.rule, "")) {
-		s.noteOtherSelection(ctx, byKeywords(), singleSplit, data, `the split "all" now includes a table's files that belong to no split`)
+		s.noteOtherSelection(byKeywords(), singleSplit, data, correction.UnassignedTableFiles)
 		return singleSplit, nil
 	}
-	if better, reason := s.improveGuess(guess, data); reason != "" {
+	if better, reason, ok := s.improveGuess(guess, data); ok {
 		if better.mayOmitData {
 			if err := s.doubtSelection(better, data); err != nil {
 				return nil, err
 			}
 		}
 		splits := s.groupBySplit(data, s.withUserSplits(better))
-		s.noteOtherSelection(ctx, byKeywords(), splits, data, reason)
+		s.noteOtherSelection(byKeywords(), splits, data, reason)
 		return splits, s.checkUnassigned(better, data)
 	}
 	if s.hasCustomSplit(guess) {
@@ -137,7 +139,7 @@ func (s *search) inferSplits(ctx context.Context, files []source.File, dir strin
 		if splitDir := s.enclosingSplitDir(dir, data.relPaths); splitDir != "" {
 			singleSplit = splitFiles{splitOfDir(splitDir): files}
 		}
-		s.noteOtherSelection(ctx, byKeywords(), singleSplit, data, "split keywords in the names of classes and samples no longer select files")
+		s.noteOtherSelection(byKeywords(), singleSplit, data, correction.KeywordsInNames)
 	}
 	s.doubtHeldOutData(guess, data)
 	return singleSplit, nil
@@ -159,7 +161,7 @@ type dataListing struct {
 // findData detects which of files contain rows. A failure to detect the format is an error only if no split is selected.
 func (s *search) findData(ctx context.Context, files []source.File, dir string) (dataListing, error) {
 	d := dataListing{files: files, dir: dir}
-	f, read, err := all.Choose(ctx, files, s.Format)
+	f, read, err := all.Choose(ctx, s.Notes, files, s.Format)
 	switch {
 	case err == nil:
 		d.read, d.rowFiles, d.filePerSample = read, f.RowFiles(read), f.Folder
@@ -222,19 +224,19 @@ func (s *search) guessSplits(ctx context.Context, data dataListing) (splitGuess,
 	return g, nil
 }
 
-// improveGuess finds the splits that whole keywords do not reveal. reason describes the rule that has found them, and is
-// empty if there are none.
-func (s *search) improveGuess(g splitGuess, data dataListing) (better splitGuess, reason string) {
+// improveGuess finds the splits that whole keywords do not reveal. reason describes the rule that has found them. ok is
+// false if there are none.
+func (s *search) improveGuess(g splitGuess, data dataListing) (better splitGuess, reason correction.Correction, ok bool) {
 	if better, ok := s.guessCompoundSplits(g, data.dir, data.relPaths, data.filePerSample); ok {
-		return better, "names such as trainset and testset now denote splits"
+		return better, correction.CompoundSplits, true
 	}
 	if !data.filePerSample {
-		return g, ""
+		return g, reason, false
 	}
 	if better, ok := guessSplitsBesideClasses(g, data.relPaths); ok && !s.hasMetadata(data) {
-		return better, "a directory such as val/cat beside cat is now a split, and the other directories are the training split"
+		return better, correction.SplitBesideClasses, true
 	}
-	return g, ""
+	return g, reason, false
 }
 
 // checkUnassigned raises a doubt if no split or the training split is selected, and g has only validation or test splits
@@ -257,7 +259,7 @@ func (s *search) checkUnassigned(g splitGuess, data dataListing) error {
 	if !isHeldOut {
 		return nil
 	}
-	return s.doubtDivision(data, format.Doubt{
+	return s.doubtDivision(data, note.Doubt{
 		Cause:  fmt.Sprintf("dataset %s has both a %q split and files that belong to no split, such as %s", s.path, g.names[0], g.unassigned[0]),
 		Advice: fmt.Sprintf("%s; to read the split, set Options.Split to %q", s.adviseTrainingFiles(s.filesOfSplit(data, g.rule, "")), g.names[0]),
 	})
@@ -265,7 +267,7 @@ func (s *search) checkUnassigned(g splitGuess, data dataListing) error {
 
 // doubtDivision raises a doubt about whether the files of data have splits at all. Unlike other doubts, it is settled at
 // once, because reading exactly these files means all of them, and not those of the selected split.
-func (s *search) doubtDivision(data dataListing, doubt format.Doubt) error {
+func (s *search) doubtDivision(data dataListing, doubt note.Doubt) error {
 	doubt.MayBeHeldOut = true
 	if s.doubt(doubt); s.Verifying {
 		return nil

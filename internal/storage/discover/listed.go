@@ -13,8 +13,8 @@ import (
 	"github.com/shardfeed/shardfeed/internal/files/inflight"
 	"github.com/shardfeed/shardfeed/internal/files/slashpath"
 	"github.com/shardfeed/shardfeed/internal/storage/discover/filelist"
-	"github.com/shardfeed/shardfeed/internal/storage/format"
 	"github.com/shardfeed/shardfeed/internal/storage/index/manifest"
+	"github.com/shardfeed/shardfeed/internal/storage/note"
 	"github.com/shardfeed/shardfeed/internal/storage/source"
 )
 
@@ -119,13 +119,13 @@ func readManifest(ctx context.Context, f source.File, shards []string, allowMiss
 }
 
 // warnUnlisted warns about files that are skipped because the manifest does not list them.
-func (d *Found) warnUnlisted(ctx context.Context) {
+func (d *Found) warnUnlisted(notes note.Sink) {
 	if u := d.Unlisted; len(u) > 0 {
 		what := u[0].File
 		if len(u) > 1 {
 			what += fmt.Sprintf(" and %d more", len(u)-1)
 		}
-		format.Warn(ctx, fmt.Sprintf("%s: skipping files that are not listed in %s; to read them, specify them in the path",
-			what, u[0].Index))
+		notes.Warnf("%s: skipping files that are not listed in %s; to read them, specify them in the path",
+			what, u[0].Index)
 	}
 }

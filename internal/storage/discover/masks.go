@@ -8,6 +8,7 @@ import (
 	"github.com/shardfeed/shardfeed/internal/storage/format"
 	"github.com/shardfeed/shardfeed/internal/storage/format/array"
 	"github.com/shardfeed/shardfeed/internal/storage/format/folder"
+	"github.com/shardfeed/shardfeed/internal/storage/note"
 )
 
 // doubtMasks records a doubt if d contains images or arrays together with their masks or labels.
@@ -27,7 +28,7 @@ func (s *search) doubtMasks(d *Found) {
 		return
 	}
 	if images, masks, found := format.FindMaskDirs(d.Files, s.relPath, isSample, !d.Format.Folder); found {
-		s.doubt(format.Doubt{
+		s.doubt(note.Doubt{
 			Cause: fmt.Sprintf("%s: the directory %q seems to contain the masks or labels of %q, but each file would be a separate row",
 				s.path, masks.Name, images.Name),
 			Files:  []string{images.Files[0].Name, masks.Files[0].Name},
@@ -35,7 +36,7 @@ func (s *search) doubtMasks(d *Found) {
 		})
 	} else if d.Format.ImageFolder {
 		if image, mask, found := format.FindMasksBesideImages(d.Format.RowFiles(d.Files)); found {
-			s.doubt(format.Doubt{
+			s.doubt(note.Doubt{
 				Cause:  s.path + ": most images seem to have a mask beside them, but each file would be a separate row",
 				Files:  []string{image, mask},
 				Advice: "to pair images with masks, " + advice,

@@ -13,10 +13,12 @@ import (
 	"github.com/shardfeed/shardfeed/internal/files/clutter"
 	"github.com/shardfeed/shardfeed/internal/files/slashpath"
 	"github.com/shardfeed/shardfeed/internal/files/splitname"
+	"github.com/shardfeed/shardfeed/internal/rows/correction"
 	"github.com/shardfeed/shardfeed/internal/storage/format"
 	"github.com/shardfeed/shardfeed/internal/storage/format/array"
 	"github.com/shardfeed/shardfeed/internal/storage/format/folder"
 	"github.com/shardfeed/shardfeed/internal/storage/index/manifest"
+	"github.com/shardfeed/shardfeed/internal/storage/note"
 	"github.com/shardfeed/shardfeed/internal/storage/source"
 )
 
@@ -55,21 +57,22 @@ func (g *archiveGroup) search(ctx context.Context, outer *search, split string, 
 		s.common.Manifests, s.unpacking = manifest.NewSet(), &unpacking{format.TrimExt(strings.Replace(g.root, "*", "unpacked", 1)), choice}
 		s.hidden = source.Filter(listing, func(f *source.File) bool { return f.Hidden && !f.IsCloudPlaceholder() })
 		s.recordPlaceholders(source.Filter(listing, (*source.File).IsCloudPlaceholder))
-		searchCtx, warnings := format.CollectWarnings(ctx)
-		found, err := s.find(searchCtx, false)
+		var collected func() []note.Note
+		s.Notes, collected = outer.Notes.Collect()
+		found, err := s.find(ctx, false)
 		if err != nil {
 			return err
 		}
 		g.found = found[0]
-		for _, message := range warnings() {
+		for _, n := range collected() {
 			// selectMembers itself compares the rows with those of v0.12.0.
-			if _, isCorrection := format.CutCorrection(message); !isCorrection || format.IsCorrectionAfterV13(message) {
-				format.Warn(ctx, message)
+			if n.Kind != note.KindCorrection || n.Correction.LastWrong > correction.V12 {
+				outer.Notes.Add(n)
 			}
 		}
 		return nil
 	}
-	g.warnCodePage(ctx)
+	g.warnCodePage(outer.Notes)
 	firstTry := split
 	if isSplitByName && split != allSplits && split != EveryFile {
 		firstTry = ""
@@ -168,10 +171,10 @@ func explainMissingMedia(root string, listing []source.File) error {
 }
 
 // warnCodePage warns if the archives do not say how their names are encoded. The rows and labels are right anyway.
-func (g *archiveGroup) warnCodePage(ctx context.Context) {
+func (g *archiveGroup) warnCodePage(notes note.Sink) {
 	for _, a := range g.archives {
 		if i := slices.IndexFunc(a.Members, func(m folder.Member) bool { return m.HasCodePage && isListedAsData(m.Path) }); i >= 0 {
-			format.Warn(ctx, a.CodePageWarning(a.Members[i]))
+			notes.Warn(a.CodePageWarning(a.Members[i]))
 			return
 		}
 	}

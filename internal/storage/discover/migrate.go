@@ -1,25 +1,25 @@
 package discover
 
 import (
-	"context"
-	"fmt"
 	"maps"
 	"path"
 	"slices"
 	"strings"
 
+	"github.com/shardfeed/shardfeed/internal/rows/correction"
 	"github.com/shardfeed/shardfeed/internal/storage/discover/filelist"
 	"github.com/shardfeed/shardfeed/internal/storage/format"
 	"github.com/shardfeed/shardfeed/internal/storage/format/folder"
+	"github.com/shardfeed/shardfeed/internal/storage/note"
 	"github.com/shardfeed/shardfeed/internal/storage/source"
 )
 
 // This file recognizes the directories that earlier releases read differently, so that a position which
-// they have saved is not applied to other rows. See format.NoteCorrection.
+// they have saved is not applied to other rows. See package correction.
 
 // noteSkippedClutter records a correction if v0.12.0 read some of the clutter that the listing has skipped, along with
 // the selected files of config c.
-func (s *search) noteSkippedClutter(ctx context.Context, c config, f *format.Format, selected []source.File) {
+func (s *search) noteSkippedClutter(c config, f *format.Format, selected []source.File) {
 	if len(s.clutter) == 0 || f.HasManifest || s.common.Manifests.ByDir[s.files[0].Root] != nil {
 		return
 	}
@@ -39,7 +39,7 @@ func (s *search) noteSkippedClutter(ctx context.Context, c config, f *format.For
 		return (readsAnyExt || exts[format.Ext(name)]) && s.maySelect(rel, []config{c})
 	}
 	if i := slices.IndexFunc(s.clutter, wasRead); i >= 0 {
-		format.NoteCorrection(ctx, fmt.Sprintf("clutter such as %s is no longer read", s.clutter[i].Name))
+		s.Notes.Correct(correction.ClutterFiles.With(s.clutter[i].Name))
 	}
 }
 
@@ -51,7 +51,7 @@ func wasAlwaysSkipped(file source.File) bool {
 
 // noteClutterClasses records a correction if v0.12.0 gave the selected classes other labels than they have in classes,
 // because it took clutter in the training split for a class.
-func (c classSets) noteClutterClasses(ctx context.Context, classes []string) {
+func (c classSets) noteClutterClasses(notes note.Sink, classes []string) {
 	before, example := c, ""
 	before.train = maps.Clone(c.train)
 	for _, file := range c.trainingClutter {
@@ -66,16 +66,16 @@ func (c classSets) noteClutterClasses(ctx context.Context, classes []string) {
 		}
 	}
 	if example != "" && !c.haveSameLabels(classes, before.order(before.spellings())) {
-		format.NoteCorrection(ctx, fmt.Sprintf("clutter such as %s is no longer a class of the training split", example))
+		notes.Correct(correction.ClutterClasses.With(example))
 	}
 }
 
 // noteClassCorrections records a correction, and returns true, if v0.13.0 found other classes for the files of d. For a
 // pattern, it searched below each match. If that gives the same classes, found keeps the listed files, and so its cache key.
-func (s *search) noteClassCorrections(ctx context.Context, d *Found, found *classSets, classes []string, splits int) bool {
+func (s *search) noteClassCorrections(d *Found, found *classSets, classes []string, splits int) bool {
 	if s.isDir || !s.isOneSplit() {
 		if found.hasWrappedSplit {
-			format.NoteCorrectionAfterV13(ctx, "the only directory of a split, such as val/images, is no class if training lacks it")
+			s.Notes.Correct(correction.WrappedSplit)
 		}
 		return found.hasWrappedSplit
 	}
@@ -89,10 +89,10 @@ func (s *search) noteClassCorrections(ctx context.Context, d *Found, found *clas
 		return false
 	}
 	if inner := repeatedClasses(before, after); len(inner) > 1 {
-		format.Warn(ctx, fmt.Sprintf("%s: the classes are the outer directories, such as %q, and not their subdirectories, such as %q; "+
-			"to get those, open each outer directory by itself, and concatenate the datasets", s.path, classes[0], inner[0]))
+		s.Notes.Warnf("%s: the classes are the outer directories, such as %q, and not their subdirectories, such as %q; "+
+			"to get those, open each outer directory by itself, and concatenate the datasets", s.path, classes[0], inner[0])
 	}
-	format.NoteCorrectionAfterV13(ctx, "a pattern now has the same classes as its directory")
+	s.Notes.Correct(correction.PatternClasses)
 	return true
 }
 
@@ -109,7 +109,7 @@ func repeatedClasses(inner, outer []string) []string {
 }
 
 // noteOtherSelection records a correction if Options.Split selects different rows or labels from after than from before.
-func (s *search) noteOtherSelection(ctx context.Context, before, after splitFiles, data dataListing, reason string) {
+func (s *search) noteOtherSelection(before, after splitFiles, data dataListing, reason correction.Correction) {
 	if s.Split == "" {
 		return // all files are read as before, or the dataset is refused
 	}
@@ -124,6 +124,6 @@ func (s *search) noteOtherSelection(ctx context.Context, before, after splitFile
 	isRowFile := filelist.AddNames(nil, data.rowFiles)
 	hasRows := func(f *source.File) bool { return isRowFile[f.Name] }
 	if hadOtherLabels || !slices.EqualFunc(source.Filter(was, hasRows), source.Filter(is, hasRows), isSameRow) {
-		format.NoteCorrection(ctx, reason)
+		s.Notes.Correct(reason)
 	}
 }

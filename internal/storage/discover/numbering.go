@@ -13,6 +13,7 @@ import (
 
 	"github.com/shardfeed/shardfeed/internal/base/lazy"
 	"github.com/shardfeed/shardfeed/internal/storage/format"
+	"github.com/shardfeed/shardfeed/internal/storage/note"
 	"github.com/shardfeed/shardfeed/internal/storage/source"
 )
 
@@ -356,9 +357,9 @@ func (s *search) checkNumbering(c config, f *format.Format, selected []source.Fi
 	isReopened := s.recorder != nil && s.recorder.previous != nil && s.recorder.previous.Choice == hashSelection(s.Options)
 	for _, fault := range faults {
 		if !fault.isGap {
-			s.doubt(format.Doubt{Cause: fault.subject + ": shards are stale or repeated: " + fault.evidence, Advice: fault.advice})
+			s.doubt(note.Doubt{Cause: fault.subject + ": shards are stale or repeated: " + fault.evidence, Advice: fault.advice})
 		} else if !isReopened {
-			s.doubt(format.Doubt{Cause: fault.subject + ": the dataset is incomplete: " + fault.evidence, Advice: fault.advice})
+			s.doubt(note.Doubt{Cause: fault.subject + ": the dataset is incomplete: " + fault.evidence, Advice: fault.advice})
 		}
 	}
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/shardfeed/shardfeed/internal/storage/discover/filelist"
 	"github.com/shardfeed/shardfeed/internal/storage/format"
 	"github.com/shardfeed/shardfeed/internal/storage/format/folder"
+	"github.com/shardfeed/shardfeed/internal/storage/note"
 	"github.com/shardfeed/shardfeed/internal/storage/source"
 )
 
@@ -59,7 +60,7 @@ func (s *search) doubtOmittedFiles(d *Found, f *format.Format, selected []source
 	data := s.describeData(d, f, medium)
 	report := func(files []source.File, cause, advice string) {
 		if len(files) > 0 {
-			s.doubt(format.Doubt{Cause: s.path + ": " + cause, Files: namesOf(files), Advice: advice, AreOmitted: true})
+			s.doubt(note.Doubt{Cause: s.path + ": " + cause, Files: namesOf(files), Advice: advice, AreOmitted: true})
 		}
 	}
 	report(format.FilterByName(unfinished, data.lacksContentOf), "the data is incomplete, because some downloads have not finished",
@@ -200,14 +201,14 @@ func (s *search) doubtHiddenClasses(d *Found, f *format.Format) {
 		return
 	}
 	roots, classes, areFlat := map[string]bool{}, map[string]bool{}, true
-	note := func(below string) {
+	record := func(below string) {
 		class, rest, _ := strings.Cut(below, "/")
 		classes[class], areFlat = true, areFlat && !strings.Contains(rest, "/")
 	}
 	for _, file := range f.RowFiles(d.Files) {
 		if below := file.Below(); strings.Contains(below, "/") {
 			roots[classParent(file)] = true
-			note(below)
+			record(below)
 		}
 	}
 	hasEveryClass := len(classes) == len(d.Classes)
@@ -218,7 +219,7 @@ func (s *search) doubtHiddenClasses(d *Found, f *format.Format) {
 			below := file.Name[len(root):]
 			if class, _, isDir := strings.Cut(below, "/"); isDir && class != "_temporary" { // Spark's unfinished output
 				omitted, first = append(omitted, file.Name), cmp.Or(first, class)
-				note(below)
+				record(below)
 			}
 		}
 	}
@@ -236,7 +237,7 @@ func (s *search) doubtHiddenClasses(d *Found, f *format.Format) {
 		root := slices.Collect(maps.Keys(roots))[0]
 		advice += fmt.Sprintf(", or list the classes, as in '%s{%s}', the same for every split", root, strings.Join(names, ","))
 	}
-	s.doubt(format.Doubt{
+	s.doubt(note.Doubt{
 		Cause: fmt.Sprintf("%s: the directory %q lies beside the classes, but is skipped because its name begins with an underscore, "+
 			"which changes the other labels", s.path, first),
 		Files: omitted, Advice: advice, AreOmitted: true,

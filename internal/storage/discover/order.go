@@ -1,13 +1,11 @@
 package discover
 
 import (
-	"context"
-	"fmt"
 	"slices"
 	"strings"
 
 	"github.com/shardfeed/shardfeed/internal/storage/discover/filelist"
-	"github.com/shardfeed/shardfeed/internal/storage/format"
+	"github.com/shardfeed/shardfeed/internal/storage/note"
 	"github.com/shardfeed/shardfeed/internal/storage/source"
 )
 
@@ -17,10 +15,10 @@ func isDigit[C byte | rune](c C) bool { return '0' <= c && c <= '9' }
 
 // warnNonNumericOrder warns if the alphabetical order of files differs from their numeric order, as when 10.csv
 // precedes 2.csv.
-func warnNonNumericOrder(ctx context.Context, files []source.File) {
+func warnNonNumericOrder(notes note.Sink, files []source.File) {
 	if a, b := findMisorderedPair(namesOf(files)); a != "" {
-		format.Warn(ctx, fmt.Sprintf("files are read in alphabetical order, so %s comes before %s; "+
-			"for numeric order, pad the numbers with zeros", a, b))
+		notes.Warnf("files are read in alphabetical order, so %s comes before %s; "+
+			"for numeric order, pad the numbers with zeros", a, b)
 	}
 }
 

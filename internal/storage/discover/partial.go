@@ -4,7 +4,7 @@ import (
 	"strings"
 
 	"github.com/shardfeed/shardfeed/internal/base/lazy"
-	"github.com/shardfeed/shardfeed/internal/storage/format"
+	"github.com/shardfeed/shardfeed/internal/storage/note"
 	"github.com/shardfeed/shardfeed/internal/storage/source"
 )
 
@@ -18,7 +18,7 @@ func (s *search) checkPartialConversion(files []source.File) {
 	}
 	for i := range files {
 		if name := files[i].Name; strings.Contains(name, "/partial") && partialSplit().MatchString(name) {
-			s.doubt(format.Doubt{
+			s.doubt(note.Doubt{
 				Cause:  partialSplit().FindString(name) + " is partial: the Hub converts only the first 5 GB of a large split to Parquet",
 				Advice: "to read all rows, open the dataset's original files instead",
 			})

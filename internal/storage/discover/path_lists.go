@@ -4,16 +4,14 @@ package discover
 // may name either the classes of one dataset or several datasets.
 
 import (
-	"context"
-	"fmt"
 	"maps"
 	"path/filepath"
 	"slices"
 	"strings"
 
 	"github.com/shardfeed/shardfeed/internal/files/slashpath"
-	"github.com/shardfeed/shardfeed/internal/storage/format"
 	"github.com/shardfeed/shardfeed/internal/storage/format/folder"
+	"github.com/shardfeed/shardfeed/internal/storage/note"
 	"github.com/shardfeed/shardfeed/internal/storage/source"
 )
 
@@ -101,7 +99,7 @@ func classNames(classes map[string]class) []string {
 	return slices.Sorted(maps.Keys(names))
 }
 
-func warnAboutListedDatasets(ctx context.Context, classes map[string]class) {
-	format.Warn(ctx, fmt.Sprintf("the listed paths are read as several datasets, with classes such as %q; "+
-		"if the outer directories are the classes, open their parent, or a quoted pattern such as 'parent/{cat,dog}'", classNames(classes)[0]))
+func warnAboutListedDatasets(notes note.Sink, classes map[string]class) {
+	notes.Warnf("the listed paths are read as several datasets, with classes such as %q; "+
+		"if the outer directories are the classes, open their parent, or a quoted pattern such as 'parent/{cat,dog}'", classNames(classes)[0])
 }

@@ -10,7 +10,7 @@ import (
 
 	"github.com/shardfeed/shardfeed/internal/files/resultdir"
 	"github.com/shardfeed/shardfeed/internal/storage/discover/filelist"
-	"github.com/shardfeed/shardfeed/internal/storage/format"
+	"github.com/shardfeed/shardfeed/internal/storage/note"
 	"github.com/shardfeed/shardfeed/internal/storage/source"
 )
 
@@ -54,7 +54,7 @@ func (s *search) checkUnfinishedJobs(ctx context.Context, selected []source.File
 		}
 		isChecked[dir] = true
 		if _, err := source.Sibling(ctx, f, resultdir.Marker); err == nil { // runSearch reports a storage failure
-			s.doubt(format.Doubt{
+			s.doubt(note.Doubt{
 				Cause: fmt.Sprintf("%s: the job that writes these results is unfinished, as the file %s indicates, so rows may be missing",
 					cmp.Or(strings.TrimSuffix(dir, "/"), "."), resultdir.Marker),
 				Advice: "wait for the job, or run it again",

@@ -14,9 +14,9 @@ import (
 	"github.com/shardfeed/shardfeed/internal/remote/redact"
 	"github.com/shardfeed/shardfeed/internal/storage/discover/filelist"
 	"github.com/shardfeed/shardfeed/internal/storage/discover/tablelog"
-	"github.com/shardfeed/shardfeed/internal/storage/format"
 	"github.com/shardfeed/shardfeed/internal/storage/format/all"
 	"github.com/shardfeed/shardfeed/internal/storage/index/manifest"
+	"github.com/shardfeed/shardfeed/internal/storage/note"
 	"github.com/shardfeed/shardfeed/internal/storage/source"
 )
 
@@ -38,15 +38,16 @@ type search struct {
 	common        Found         // result fields shared by all configs
 	unread        []source.File // files that are not read and belong to no other split or config
 	recorder      *snapshotRecorder
-	failures      *failureLog    // nil if the search is a part of another
-	unpacking     *unpacking     // set if the files are the members of zip archives
-	doubts        []format.Doubt // see doubt
-	comparedPairs int            // the number of suspected copies that have been read; see haveSameContents
+	failures      *failureLog  // nil if the search is a part of another
+	unpacking     *unpacking   // set if the files are the members of zip archives
+	doubts        []note.Doubt // see doubt
+	comparedPairs int          // the number of suspected copies that have been read; see haveSameContents
 }
 
 // startSearch lists the files at the path name, filters them by the snapshot and any manifests, and returns a search
 // over the remaining files.
 func startSearch(ctx context.Context, name string, opts Options) (*search, error) {
+	notes := opts.Notes
 	if name == "" {
 		return nil, errors.New("shards: the dataset path is empty")
 	}
@@ -85,11 +86,11 @@ func startSearch(ctx context.Context, name string, opts Options) (*search, error
 	if err != nil {
 		return nil, err
 	}
-	known, err := recorder.recordListing(ctx, all)
+	known, err := recorder.recordListing(notes, all)
 	if err != nil {
 		return nil, err
 	}
-	all, err = excludeUncommitted(ctx, name, known, all)
+	all, err = excludeUncommitted(ctx, notes, name, known, all)
 	if err != nil {
 		return nil, fmt.Errorf("shards: %w", err)
 	}

@@ -15,6 +15,7 @@ import (
 	"github.com/shardfeed/shardfeed/internal/files/slashpath"
 	"github.com/shardfeed/shardfeed/internal/files/splitname"
 	"github.com/shardfeed/shardfeed/internal/storage/format"
+	"github.com/shardfeed/shardfeed/internal/storage/note"
 	"github.com/shardfeed/shardfeed/internal/storage/source"
 )
 
@@ -153,14 +154,14 @@ const unmatchedLabels = "may give the classes other labels than they have in tra
 
 // doubtLabelsWithoutTraining records that the labels of d may differ from those of the training split, which cannot be
 // listed because of failure.
-func (s *search) doubtLabelsWithoutTraining(ctx context.Context, d *Found, failure error) {
-	doubt := format.Doubt{
+func (s *search) doubtLabelsWithoutTraining(d *Found, failure error) {
+	doubt := note.Doubt{
 		Cause:  fmt.Sprintf("%s: the labels may not match those of the training split, which cannot be listed: %v", s.path, failure),
 		Advice: "make the training split readable",
 		Effect: unmatchedLabels,
 	}
 	if d.Choice.Check(doubt) == nil { // choosing these files says nothing about their labels
-		format.Warn(ctx, doubt.Cause+"; "+doubt.Advice)
+		s.Notes.Add(note.Note{Kind: note.KindDoubt, File: s.path, Text: doubt.Cause + "; " + doubt.Advice})
 	}
 	s.doubt(doubt)
 }

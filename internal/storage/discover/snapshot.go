@@ -2,7 +2,6 @@ package discover
 
 import (
 	"bytes"
-	"context"
 	"encoding/binary"
 	"encoding/json"
 	"errors"
@@ -16,7 +15,7 @@ import (
 	"github.com/shardfeed/shardfeed/internal/base/fault"
 	"github.com/shardfeed/shardfeed/internal/files/slashpath"
 	"github.com/shardfeed/shardfeed/internal/remote/redact"
-	"github.com/shardfeed/shardfeed/internal/storage/format"
+	"github.com/shardfeed/shardfeed/internal/storage/note"
 	"github.com/shardfeed/shardfeed/internal/storage/source"
 )
 
@@ -198,7 +197,7 @@ func (r *snapshotRecorder) encodeEntries(files []source.File) []byte {
 
 // recordListing records the listed files and returns them, excluding any that were added since the previous snapshot.
 // Non-data files are excluded too, because even a file that is not read can affect the splits or classes.
-func (r *snapshotRecorder) recordListing(ctx context.Context, files []source.File) ([]source.File, error) {
+func (r *snapshotRecorder) recordListing(notes note.Sink, files []source.File) ([]source.File, error) {
 	r.entries = r.encodeEntries(files)
 	if r.previous == nil || bytes.Equal(r.entries, r.previous.entries) {
 		return files, nil
@@ -217,8 +216,8 @@ func (r *snapshotRecorder) recordListing(ctx context.Context, files []source.Fil
 		return nil, r.filesRemovedError()
 	}
 	if added != "" {
-		format.Warn(ctx, fmt.Sprintf("%s: files that were added after the %[2]s was first opened are not read, "+
-			"such as %[3]s; to read them, recreate the %[2]s from its path", r.path, r.typeName(), added))
+		notes.Warnf("%s: files that were added after the %[2]s was first opened are not read, "+
+			"such as %[3]s; to read them, recreate the %[2]s from its path", r.path, r.typeName(), added)
 	}
 	r.entries = r.encodeEntries(files)
 	return files, nil

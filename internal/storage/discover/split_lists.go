@@ -11,6 +11,7 @@ import (
 
 	"github.com/shardfeed/shardfeed/internal/files/splitname"
 	"github.com/shardfeed/shardfeed/internal/storage/format"
+	"github.com/shardfeed/shardfeed/internal/storage/note"
 	"github.com/shardfeed/shardfeed/internal/storage/source"
 )
 
@@ -45,7 +46,7 @@ func (s *search) doubtSplitLists(unread []source.File, filePerSample bool) {
 		advice = "to read the training files alone, add a metadata.csv that lists them in the column file_name, with their labels in another column; " +
 			`to read any split with its classes, set Options.Split to "all", include file_name in Options.Columns, and select the listed rows`
 	}
-	s.doubt(format.Doubt{
+	s.doubt(note.Doubt{
 		Cause:        s.path + ": all rows would be read as training data, but files that shardfeed does not read seem to list several splits",
 		Files:        lists,
 		Advice:       advice,

@@ -9,7 +9,7 @@ import (
 	"testing"
 
 	"github.com/shardfeed/shardfeed/internal/files/slashpath"
-	"github.com/shardfeed/shardfeed/internal/storage/format"
+	"github.com/shardfeed/shardfeed/internal/storage/note"
 )
 
 // TestEverySplitKeywordIsRecognized checks that splitsInName maps each keyword to its split. It guards against the
@@ -42,11 +42,11 @@ func TestDatasetDictWithCustomSplitNames(t *testing.T) {
 	if _, err := Find(t.Context(), dir, opts); err == nil || !strings.Contains(err.Error(), `has the splits ["easy" "hard"]`) {
 		t.Errorf("without a split, the error is %v", err)
 	}
-	ctx := format.WithWarn(t.Context(), func(message string) { t.Errorf("warning: %s", message) })
+	opts.Notes.Receive = func(n note.Note) { t.Errorf("note: %s", n) }
 	easy, hard := slashpath.Join(dir, "easy", "0.arrow"), slashpath.Join(dir, "hard", "0.arrow")
 	for split, want := range map[string][]string{"hard": {hard}, "all": {easy, hard}} {
 		opts.Split = split
-		found, err := Find(ctx, dir, opts)
+		found, err := Find(t.Context(), dir, opts)
 		if err != nil {
 			t.Fatalf("%s: %v", split, err)
 		}

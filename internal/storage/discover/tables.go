@@ -7,9 +7,11 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/shardfeed/shardfeed/internal/rows/correction"
 	"github.com/shardfeed/shardfeed/internal/storage/discover/filelist"
 	"github.com/shardfeed/shardfeed/internal/storage/discover/tablelog"
 	"github.com/shardfeed/shardfeed/internal/storage/format"
+	"github.com/shardfeed/shardfeed/internal/storage/note"
 	"github.com/shardfeed/shardfeed/internal/storage/source"
 )
 
@@ -37,8 +39,8 @@ func (s *search) applyTableLogs(ctx context.Context) error {
 	switch {
 	case len(outdated) == 0:
 	case s.isExplicitFileList():
-		format.Warn(ctx, fmt.Sprintf("%s: this file is read because it was named, although its table's log lists it as deleted or "+
-			"uncommitted; to read only the current rows, open the table's directory", format.SummarizeNames(outdated[0].Name, len(outdated))))
+		s.Notes.Warnf("%s: this file is read because it was named, although its table's log lists it as deleted or "+
+			"uncommitted; to read only the current rows, open the table's directory", format.SummarizeNames(outdated[0].Name, len(outdated)))
 	case len(outdated) == len(s.files):
 		return fmt.Errorf("shards: %s has no current rows: according to the table's log, all of its files are deleted or uncommitted (%s); "+
 			"to read such files anyway, list them in braces", s.path, format.SummarizeNames(outdated[0].Name, len(outdated)))
@@ -65,19 +67,19 @@ func (s *search) checkTableLogs(ctx context.Context, read []source.File) {
 	read = source.Sorted(read)
 	wouldBeRead := s.newSelectionTest(read)
 	if slices.ContainsFunc(s.outdated, func(f source.File) bool { return f.Size > 0 && wouldBeRead(f.Name) }) {
-		format.NoteCorrection(ctx, "the files that a table's log lists as deleted or uncommitted are no longer read")
+		s.Notes.Correct(correction.DeletedTableFiles)
 	}
 	if s.skipsLogs {
 		return
 	}
 	wouldBeListed := s.newPathTest()
 	for _, t := range s.tables {
-		if doubt := t.Doubt(ctx, read); doubt != nil {
+		if doubt := t.Doubt(ctx, s.Notes, read); doubt != nil {
 			s.doubt(*doubt)
 		}
 		missing := slices.DeleteFunc(t.Missing(), func(name string) bool { return !wouldBeListed(name) || !wouldBeRead(name) })
 		if len(missing) > 0 {
-			s.doubt(format.Doubt{
+			s.doubt(note.Doubt{
 				Cause:  fmt.Sprintf("%s: the log of this %s lists files that are missing", t.Path(), t.Kind()),
 				Files:  missing,
 				Advice: "copy or download the directory again",

@@ -3,12 +3,13 @@ package discover
 // This file handles the samples without a class in a split that has classes, which would become rows without a label.
 
 import (
-	"context"
 	"fmt"
 	"slices"
 
+	"github.com/shardfeed/shardfeed/internal/rows/correction"
 	"github.com/shardfeed/shardfeed/internal/storage/discover/filelist"
 	"github.com/shardfeed/shardfeed/internal/storage/format"
+	"github.com/shardfeed/shardfeed/internal/storage/note"
 	"github.com/shardfeed/shardfeed/internal/storage/source"
 )
 
@@ -34,7 +35,7 @@ func findUnlabeled(samples splitFiles, classes map[string]class) map[string]bool
 
 // checkUnlabeled skips a few stray samples beside the classes of d, as torchvision's ImageFolder does. For any other
 // samples without a class, it records a doubt.
-func (s *search) checkUnlabeled(ctx context.Context, d *Found, found classSets) {
+func (s *search) checkUnlabeled(d *Found, found classSets) {
 	if len(found.unlabeled) == 0 || s.Split == EveryFile || s.isExplicitFileList() {
 		return
 	}
@@ -44,13 +45,13 @@ func (s *search) checkUnlabeled(ctx context.Context, d *Found, found classSets) 
 	areFew := len(samples) <= max(minStrays, len(labeled)/samplesPerStray) && len(samples) < len(labeled)
 	if areFew && len(d.Classes) > 1 && !found.hasUnlabeledDir {
 		d.Files, s.unread = labeled, slices.Concat(s.unread, source.Sorted(found.unlabeled))
-		format.NoteCorrectionAfterV13(ctx, "a stray file beside the classes is no longer a row")
+		s.Notes.Correct(correction.StrayFile)
 	} else if s.Columns == nil || slices.Contains(s.Columns, "label") {
 		advice := "to read all samples without labels, omit label from Options.Columns"
 		if !format.IsSmallMinority(len(labeled), len(d.Files)) {
 			advice = s.advisePattern("the samples with a class", labeled, "move the others away") + "; " + advice
 		}
-		s.doubt(format.Doubt{
+		s.doubt(note.Doubt{
 			Cause:  fmt.Sprintf("%s: %d samples are in no class directory, although the others are, so they would have no label", s.path, len(samples)),
 			Files:  namesOf(samples),
 			Advice: advice,

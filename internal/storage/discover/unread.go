@@ -14,6 +14,7 @@ import (
 	"github.com/shardfeed/shardfeed/internal/storage/format"
 	"github.com/shardfeed/shardfeed/internal/storage/format/array"
 	"github.com/shardfeed/shardfeed/internal/storage/format/folder"
+	"github.com/shardfeed/shardfeed/internal/storage/note"
 	"github.com/shardfeed/shardfeed/internal/storage/source"
 )
 
@@ -37,7 +38,7 @@ func displayExt(name string) string {
 // reportUnread warns about files that look like data but are not read, and passes each to Options.Unread. Files that
 // belong to another split or config are not reported.
 func (s *search) reportUnread(ctx context.Context, found []*Found) {
-	if len(found) > 0 && !s.Verifying && slices.ContainsFunc(s.doubts, func(d format.Doubt) bool { return found[0].Choice.Check(d) != nil }) {
+	if len(found) > 0 && !s.Verifying && slices.ContainsFunc(s.doubts, func(d note.Doubt) bool { return found[0].Choice.Check(d) != nil }) {
 		return // the search ends in an error
 	}
 	var names []string
@@ -83,9 +84,9 @@ func (s *search) reportUnread(ctx context.Context, found []*Found) {
 		if pointer != nil {
 			message += "; " + pointer.Error()
 		}
-		format.Warn(ctx, message)
+		s.Notes.Warn(message)
 	}
-	s.common.warnUnlisted(ctx)
+	s.common.warnUnlisted(s.Notes)
 	for _, u := range s.common.Unlisted {
 		names = append(names, u.File)
 	}

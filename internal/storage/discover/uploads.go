@@ -17,8 +17,8 @@ import (
 	"github.com/shardfeed/shardfeed/internal/remote/redact"
 	"github.com/shardfeed/shardfeed/internal/remote/scheme"
 	"github.com/shardfeed/shardfeed/internal/storage/discover/filelist"
-	"github.com/shardfeed/shardfeed/internal/storage/format"
 	"github.com/shardfeed/shardfeed/internal/storage/index/manifest"
+	"github.com/shardfeed/shardfeed/internal/storage/note"
 	"github.com/shardfeed/shardfeed/internal/storage/source"
 )
 
@@ -32,7 +32,7 @@ func isUploadedShard(f source.File) bool {
 // unfinished. A single shard specified by its exact path is always kept.
 //
 // all is the full listing of the path name, and files is the subset allowed by the snapshot.
-func excludeUncommitted(ctx context.Context, name string, files, all []source.File) ([]source.File, error) {
+func excludeUncommitted(ctx context.Context, notes note.Sink, name string, files, all []source.File) ([]source.File, error) {
 	if !slices.ContainsFunc(files, isUploadedShard) {
 		return files, nil
 	}
@@ -83,8 +83,8 @@ func excludeUncommitted(ctx context.Context, name string, files, all []source.Fi
 			return nil, unfinishedUploadError(dir) // the manifest belongs to a different write
 		}
 	}
-	format.Warn(ctx, fmt.Sprintf("%s: skipping files that were left by an interrupted write and are not listed in %s; "+
-		"you can remove them", what, manifest.Name))
+	notes.Warnf("%s: skipping files that were left by an interrupted write and are not listed in %s; "+
+		"you can remove them", what, manifest.Name)
 	return kept, nil
 }
 

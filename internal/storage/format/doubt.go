@@ -6,23 +6,8 @@ import (
 	"strings"
 
 	"github.com/shardfeed/shardfeed/internal/base/fault"
+	"github.com/shardfeed/shardfeed/internal/storage/note"
 )
-
-// A Doubt is a reason to believe that the selected files are not the dataset that the user means. For example, shards
-// are missing, a file is a copy of another, or test data lies among the training data. It is never about the
-// corrupt contents of a file.
-type Doubt struct {
-	Cause string   // what is wrong, as a clause that begins with the path that it concerns
-	Files []string // the files in question, of which the error names a few
-	// Advice says how to get the right rows, other than by reading exactly the selected files. If MayBeHeldOut is
-	// set, it says how to read the training files alone.
-	Advice string
-	// Effect says what Options.Split "*" does, if that is not obvious. It is a clause that can follow "which".
-	Effect       string
-	MayBeHeldOut bool // whether the selected files may mix training data with validation or test data
-	InArchive    bool // whether the files are members of an archive, so that naming the archive settles nothing
-	AreOmitted   bool // whether Files are left out, so that reading exactly the selected files does without them
-}
 
 // A Choice records how definitely the user has selected a dataset's files. The zero value settles no doubt.
 type Choice struct {
@@ -45,7 +30,7 @@ type Choice struct {
 var ErrDoubt = errors.New("the selected files may not be the intended dataset")
 
 // Check returns the error for d, or nil if the user has said that exactly these files are meant.
-func (c Choice) Check(d Doubt) error {
+func (c Choice) Check(d note.Doubt) error {
 	if c.EveryFile || c.NamedFiles && !d.InArchive || c.AllSplits && d.MayBeHeldOut {
 		return nil
 	}
@@ -59,7 +44,7 @@ func (c Choice) Check(d Doubt) error {
 }
 
 // adviseExactFiles returns the last clause of the error for d, which says how to read exactly the selected files.
-func (c Choice) adviseExactFiles(d Doubt) string {
+func (c Choice) adviseExactFiles(d note.Doubt) string {
 	condition := "; to read exactly these files anyway, "
 	if d.MayBeHeldOut {
 		condition = "; if these are not held-out data, "

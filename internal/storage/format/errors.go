@@ -7,6 +7,7 @@ import (
 	"io"
 
 	"github.com/shardfeed/shardfeed/internal/base/fault"
+	"github.com/shardfeed/shardfeed/internal/storage/note"
 )
 
 // ExplainEOF replaces io.EOF and io.ErrUnexpectedEOF with an error saying that the file is truncated. It returns
@@ -91,7 +92,9 @@ var ErrChecksum = errors.New("checksum mismatch: the file is corrupt; copy the f
 // wrapReadErrors returns a copy of p whose Read function passes its errors through markUnreadable.
 func (p Part) wrapReadErrors() Part {
 	read, typed := p.Read, p.Typed
-	p.Read = func(ctx context.Context, write func([]Column) error) error { return markUnreadable(read(ctx, write)) }
+	p.Read = func(ctx context.Context, notes note.Sink, write func([]Column) error) error {
+		return markUnreadable(read(ctx, notes, write))
+	}
 	if typed != nil {
 		p.Typed = func(columns []Column) Part { return typed(columns).wrapReadErrors() }
 	}

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/shardfeed/shardfeed/internal/platform/memory"
+	"github.com/shardfeed/shardfeed/internal/storage/note"
 )
 
 // ColumnErrors maps the name of each column that contains an unreadable value to its first error. The error is
@@ -51,8 +52,8 @@ func (f ColumnErrors) WrapWrite(write func([]Column) error) func([]Column) error
 func (p Part) WithFaulty(unreadable []Column) Part {
 	read := p.Read
 	p.Columns = slices.Concat(p.Columns, unreadable)
-	p.Read = func(ctx context.Context, write func([]Column) error) error {
-		return read(ctx, func(columns []Column) error {
+	p.Read = func(ctx context.Context, notes note.Sink, write func([]Column) error) error {
+		return read(ctx, notes, func(columns []Column) error {
 			columns = slices.Clip(columns)
 			for _, c := range unreadable {
 				columns = append(columns, UnreadableColumn(c.Name, columns[0].Rows, errors.New(c.Fault)))

@@ -9,6 +9,7 @@ import (
 	"weak"
 
 	"github.com/shardfeed/shardfeed/internal/base/share"
+	"github.com/shardfeed/shardfeed/internal/storage/note"
 	"github.com/shardfeed/shardfeed/internal/storage/source"
 	"github.com/shardfeed/shardfeed/internal/value/coltype"
 )
@@ -22,7 +23,7 @@ const footerBudget = 16 << 20
 // A FooterParser opens one file of a format with Footers. It returns the parts, and an estimate of the bytes that their
 // Read and Declared functions retain, or 0 to keep them. It may be called again for the same file, and its parts have no
 // other functions.
-type FooterParser func(ctx context.Context, in *File, set *Set) (parts []Part, size int, err error)
+type FooterParser func(ctx context.Context, notes note.Sink, in *File, set *Set) (parts []Part, size int, err error)
 
 // An openedFile reads the parts of a file whose footer may be dropped at any time.
 type openedFile struct {
@@ -41,8 +42,8 @@ type openedFile struct {
 var fileColumns, finalColumns share.Last[[]Column]
 
 // Open calls parse, and returns parts that don't retain the footer. Pass it to [EachFile].
-func (parse FooterParser) Open(ctx context.Context, in *File, set *Set) ([]Part, error) {
-	parsed, size, err := parse(ctx, in, set)
+func (parse FooterParser) Open(ctx context.Context, notes note.Sink, in *File, set *Set) ([]Part, error) {
+	parsed, size, err := parse(ctx, notes, in, set)
 	if err != nil || len(parsed) == 0 {
 		return nil, err
 	}
@@ -64,12 +65,12 @@ func (parse FooterParser) Open(ctx context.Context, in *File, set *Set) ([]Part,
 		p := &parts[i]
 		f.rows = append(f.rows, p.Rows)
 		p.Columns, p.Declared, parsed[i].Columns = columns, declared, nil
-		p.Read = func(ctx context.Context, write func([]Column) error) error {
+		p.Read = func(ctx context.Context, notes note.Sink, write func([]Column) error) error {
 			parsed, err := f.parts(ctx, 1)
 			if err != nil {
 				return err
 			}
-			return parsed[i].Read(ctx, write)
+			return parsed[i].Read(ctx, notes, write)
 		}
 	}
 	return parts, nil
@@ -84,8 +85,7 @@ func (f *openedFile) parts(ctx context.Context, numReads int) ([]Part, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if f.reparsed == nil {
-		quiet := WithWarn(source.WithPeeking(ctx), func(string) {}) // Open has issued the warnings
-		parts, _, err := f.parse(quiet, f.in, f.set)
+		parts, _, err := f.parse(source.WithPeeking(ctx), note.Discard, f.in, f.set) // Open has issued the warnings
 		if err != nil {
 			return nil, err
 		}

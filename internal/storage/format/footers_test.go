@@ -6,22 +6,25 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/shardfeed/shardfeed/internal/storage/note"
 	"github.com/shardfeed/shardfeed/internal/storage/source"
 )
 
 // Of two files whose footers each fill the budget, only the newer one keeps its footer.
 func TestDroppedFooterIsParsedOncePerPass(t *testing.T) {
 	numParses, rows := map[string]int{}, []int{3, 5}
-	parse := FooterParser(func(_ context.Context, in *File, _ *Set) (parts []Part, size int, err error) {
+	parse := FooterParser(func(_ context.Context, _ note.Sink, in *File, _ *Set) (parts []Part, size int, err error) {
 		numParses[in.Name]++
 		for _, n := range rows {
-			read := func(_ context.Context, write func([]Column) error) error { return write([]Column{Nulls("a", n)}) }
+			read := func(_ context.Context, notes note.Sink, write func([]Column) error) error {
+				return write([]Column{Nulls("a", n)})
+			}
 			parts = append(parts, Part{Rows: n, Columns: []Column{Nulls("a", 0)}, Read: read})
 		}
 		return parts, footerBudget, nil
 	})
 	open := func(name string) []Part {
-		parts, err := parse.Open(t.Context(), &File{source.File{Name: name}}, &Set{})
+		parts, err := parse.Open(t.Context(), note.Discard, &File{source.File{Name: name}}, &Set{})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -34,7 +37,7 @@ func TestDroppedFooterIsParsedOncePerPass(t *testing.T) {
 	for pass := 1; pass <= 2; pass++ {
 		var got []int
 		for _, p := range []Part{older[1], newer[0], older[0], newer[1]} {
-			if err := p.Read(t.Context(), func(columns []Column) error { got = append(got, columns[0].Rows); return nil }); err != nil {
+			if err := p.Read(t.Context(), note.Discard, func(columns []Column) error { got = append(got, columns[0].Rows); return nil }); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -46,7 +49,7 @@ func TestDroppedFooterIsParsedOncePerPass(t *testing.T) {
 		}
 	}
 	rows = []int{8}
-	if err := older[1].Read(t.Context(), nil); err == nil || !strings.Contains(err.Error(), "older: the file was changed") {
+	if err := older[1].Read(t.Context(), note.Discard, nil); err == nil || !strings.Contains(err.Error(), "older: the file was changed") {
 		t.Errorf("reading a rewritten file returned the error %v", err)
 	}
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"slices"
 
+	"github.com/shardfeed/shardfeed/internal/storage/note"
 	"github.com/shardfeed/shardfeed/internal/storage/source"
 )
 
@@ -34,8 +35,8 @@ type Format struct {
 	ShortMagic bool
 
 	// Open returns the parts of a dataset in row order. Use [EachFile] if each file can be read independently.
-	// Otherwise the files are always opened together.
-	Open func(ctx context.Context, set *Set) ([]Part, error)
+	// Otherwise the files are always opened together. notes receives the warnings about opening them.
+	Open func(ctx context.Context, notes note.Sink, set *Set) ([]Part, error)
 
 	// RichTypes indicates that rows may contain values, such as timestamps, that become plain numbers in batches.
 	RichTypes bool
@@ -142,9 +143,6 @@ type Format struct {
 
 	// ImageFolder indicates that a class column labels the images, as in torchvision's ImageFolder.
 	ImageFolder bool
-
-	// ExplainsNulls reports whether warning, which the format has issued, describes a likely cause of null values.
-	ExplainsNulls func(warning string) bool
 }
 
 // Always returns true for any files. It can be assigned to Format.Flat and Format.JSON.
@@ -176,9 +174,9 @@ func (f *Format) RowFiles(files []source.File) []source.File {
 
 // Parts calls f.Open, fills in the default fields of the resulting parts, and applies Options.Widenings, Hashes and
 // Units. Errors from opening or reading the parts are classified as unreadable-file errors.
-func (f *Format) Parts(ctx context.Context, set *Set) ([]Part, error) {
+func (f *Format) Parts(ctx context.Context, notes note.Sink, set *Set) ([]Part, error) {
 	set.encodesColumns = true
-	parts, err := f.Open(source.WithPeeking(ctx), set)
+	parts, err := f.Open(source.WithPeeking(ctx), notes, set)
 	if err != nil {
 		return nil, markUnreadable(err)
 	}

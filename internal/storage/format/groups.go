@@ -3,6 +3,8 @@ package format
 import (
 	"context"
 	"fmt"
+
+	"github.com/shardfeed/shardfeed/internal/storage/note"
 )
 
 // Groups partitions the files of a dataset into groups that can be opened independently. If neither All nor Lists is
@@ -75,7 +77,7 @@ func (g Groups) FileIndices(i, files int) []int {
 
 // Groups partitions the files of set into groups that can be opened independently. Unless f.Footers is set, it also
 // opens the files and returns the parts of each group.
-func (f *Format) Groups(ctx context.Context, set Set) (g Groups, parts [][]Part, err error) {
+func (f *Format) Groups(ctx context.Context, notes note.Sink, set Set) (g Groups, parts [][]Part, err error) {
 	if !f.OneGroup {
 		g.Shared = &Shared{HiveTexts: TextPartitions(set.Files)}
 		set.Learned = g.Shared
@@ -83,7 +85,7 @@ func (f *Format) Groups(ctx context.Context, set Set) (g Groups, parts [][]Part,
 	if f.Footers {
 		return g, nil, nil
 	}
-	all, err := f.Parts(ctx, &set)
+	all, err := f.Parts(ctx, notes, &set)
 	switch {
 	case err != nil:
 		return g, nil, err

@@ -11,7 +11,9 @@ import (
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/base/fault"
+	"github.com/shardfeed/shardfeed/internal/rows/correction"
 	"github.com/shardfeed/shardfeed/internal/storage/format/ipcfile"
+	"github.com/shardfeed/shardfeed/internal/storage/note"
 	"github.com/shardfeed/shardfeed/internal/storage/source"
 )
 
@@ -153,11 +155,11 @@ func HasPartition(f source.File, column string) bool {
 }
 
 // notePartitionTypes records a correction if Options.PartitionTypes changes a column of p, a part without partition columns.
-func (s *Set) notePartitionTypes(ctx context.Context, p Part) {
+func (s *Set) notePartitionTypes(notes note.Sink, p Part) {
 	for column, typ := range s.PartitionTypes {
 		isInFile := slices.ContainsFunc(p.Columns, func(c Column) bool { return c.Name == column })
 		if typ != "int64" && s.Hashes[column] == 0 && !isInFile {
-			NoteCorrection(ctx, "a partition column now keeps its leading zeros, or has its declared type")
+			notes.Correct(correction.PartitionTypes)
 		}
 	}
 }
@@ -178,8 +180,8 @@ func (p Part) withConstants(constants []Column) Part {
 	if p.Columns != nil {
 		p.Columns = add(p.Columns, 0)
 	}
-	p.Read = func(ctx context.Context, write func([]Column) error) error {
-		return read(ctx, func(columns []Column) error { return write(add(columns, columns[0].Rows)) })
+	p.Read = func(ctx context.Context, notes note.Sink, write func([]Column) error) error {
+		return read(ctx, notes, func(columns []Column) error { return write(add(columns, columns[0].Rows)) })
 	}
 	if typed != nil {
 		p.Typed = func(columns []Column) Part { return typed(columns).withConstants(constants) }

@@ -20,6 +20,7 @@ import (
 	"github.com/shardfeed/shardfeed/internal/storage/format/csv"
 	"github.com/shardfeed/shardfeed/internal/storage/format/json"
 	"github.com/shardfeed/shardfeed/internal/storage/format/webdataset"
+	"github.com/shardfeed/shardfeed/internal/storage/note"
 	"github.com/shardfeed/shardfeed/internal/storagetest/parttest"
 	"github.com/shardfeed/shardfeed/internal/testsupport/long"
 	"github.com/shardfeed/shardfeed/internal/testsupport/memlimit"
@@ -116,7 +117,7 @@ func TestRowsThatExceedTheAddressSpace(t *testing.T) {
 		if err != nil {
 			return 0, err
 		}
-		err = parts[0].Read(t.Context(), func(columns []format.Column) error {
+		err = parts[0].Read(t.Context(), note.Discard, func(columns []format.Column) error {
 			size = len(columns[len(columns)-1].Data)
 			return nil
 		})
@@ -144,7 +145,7 @@ func TestRowsThatExceedTheAddressSpace(t *testing.T) {
 func TestRowIsNotSkippedForLackOfMemory(t *testing.T) {
 	rows := format.NewRows("a.jsonl", nil)
 	mode := format.Mode{Skip: func(*format.RowError) error { return nil }}
-	if err := rows.Skip(t.Context(), mode, rows.ErrAt(1, memory.ErrInsufficient)); !errors.Is(err, memory.ErrInsufficient) {
+	if err := rows.Skip(note.Discard, mode, rows.ErrAt(1, memory.ErrInsufficient)); !errors.Is(err, memory.ErrInsufficient) {
 		t.Errorf("Skip returned %v", err)
 	}
 }

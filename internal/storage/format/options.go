@@ -1,13 +1,12 @@
 package format
 
 import (
-	"context"
-	"fmt"
 	"slices"
 	"strings"
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/storage/format/ipcfile"
+	"github.com/shardfeed/shardfeed/internal/storage/note"
 	"github.com/shardfeed/shardfeed/internal/storage/source"
 )
 
@@ -111,20 +110,20 @@ const (
 
 // WarnUnused warns if o sets CSV, JSON or token options that have no effect on files, which are in format f.
 // They are not an error, because one set of options may serve sources of several formats.
-func (f *Format) WarnUnused(ctx context.Context, o Options, files []source.File) {
+func (f *Format) WarnUnused(notes note.Sink, o Options, files []source.File) {
 	if len(o.CSV) > 0 && !f.mayReadCSV(files) {
 		advice := "omit the option"
 		if f.Unparsed && o.Format == "" {
 			advice = `set Options.Format to "csv" to read the files as a table, or omit the csv option to read them as plain text`
 		}
-		Warn(ctx, fmt.Sprintf("ignoring the csv option: this option applies only to CSV files, but the format is %s; %s", f.Name, advice))
+		notes.Warnf("ignoring the csv option: this option applies only to CSV files, but the format is %s; %s", f.Name, advice)
 	}
 	if f.Takes&TakesJSON == 0 && o.Field+o.Orient != "" {
-		Warn(ctx, fmt.Sprintf("ignoring Options.Field and Options.Orient: these options apply only to JSON files, "+
-			"but the format is %s", f.Name))
+		notes.Warnf("ignoring Options.Field and Options.Orient: these options apply only to JSON files, "+
+			"but the format is %s", f.Name)
 	}
 	if names := o.TokenOptions(); f.Takes&TakesTokens == 0 && names != "" {
-		Warn(ctx, fmt.Sprintf("ignoring %s: token options apply only to token files, but the format is %s", names, f.Name))
+		notes.Warnf("ignoring %s: token options apply only to token files, but the format is %s", names, f.Name)
 	}
 }
 

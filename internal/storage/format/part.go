@@ -5,6 +5,7 @@ import (
 	"context"
 
 	"github.com/shardfeed/shardfeed/internal/storage/format/ipcfile"
+	"github.com/shardfeed/shardfeed/internal/storage/note"
 	"github.com/shardfeed/shardfeed/internal/storage/source"
 	"github.com/shardfeed/shardfeed/internal/value/coltype"
 )
@@ -27,8 +28,8 @@ type Part struct {
 	// column's type may differ between blocks: see [Merge].
 	//
 	// Read stops when write fails or ctx is done. If it returns [ErrAgain], discard the rows written so far and call
-	// it again.
-	Read func(ctx context.Context, write func([]Column) error) error
+	// it again. Warnings about the rows go to notes, and not to the sink that Format.Open has received.
+	Read func(ctx context.Context, notes note.Sink, write func([]Column) error) error
 
 	// Bytes estimates the size of the rows in memory. It defaults to the part's share of the file size.
 	Bytes int64
@@ -102,8 +103,8 @@ func setPartDefaults(parts []Part, files []source.File) {
 func (p Part) mapColumns(convert func([]Column) []Column) Part {
 	read, typed := p.Read, p.Typed
 	p.Columns = convert(p.Columns)
-	p.Read = func(ctx context.Context, write func([]Column) error) error {
-		return read(ctx, func(columns []Column) error { return write(convert(columns)) })
+	p.Read = func(ctx context.Context, notes note.Sink, write func([]Column) error) error {
+		return read(ctx, notes, func(columns []Column) error { return write(convert(columns)) })
 	}
 	if typed != nil {
 		p.Typed = func(columns []Column) Part { return typed(columns).mapColumns(convert) }

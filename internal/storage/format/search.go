@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/shardfeed/shardfeed/internal/storage/format/ipcfile"
+	"github.com/shardfeed/shardfeed/internal/storage/note"
 	"github.com/shardfeed/shardfeed/internal/storage/source"
 )
 
@@ -34,10 +35,10 @@ func (f *Format) FindText(ctx context.Context, files []source.File, opts Options
 	var parts []Part
 	for i, withoutText := 0, 0; i < len(files) && err == nil; i++ {
 		hasText = false
-		parts, err = f.Parts(ctx, &Set{Files: files[i : i+1], Options: opts, Mode: Mode{Plan: plan, Skip: func(*RowError) error { return nil }}})
+		parts, err = f.Parts(ctx, note.Discard, &Set{Files: files[i : i+1], Options: opts, Mode: Mode{Plan: plan, Skip: func(*RowError) error { return nil }}})
 		for k := 0; k < len(parts) && err == nil; k++ {
 			for err = ErrAgain; errors.Is(err, ErrAgain); {
-				err = parts[k].Read(ctx, search)
+				err = parts[k].Read(ctx, note.Discard, search)
 			}
 		}
 		if !hasText && errors.Is(err, errSearchComplete) {

@@ -8,6 +8,7 @@ import (
 	"github.com/shardfeed/shardfeed/internal/base/parallel"
 	"github.com/shardfeed/shardfeed/internal/files/inflight"
 	"github.com/shardfeed/shardfeed/internal/storage/format/ipcfile"
+	"github.com/shardfeed/shardfeed/internal/storage/note"
 	"github.com/shardfeed/shardfeed/internal/storage/source"
 )
 
@@ -87,18 +88,18 @@ type Mode struct {
 
 // EachFile returns an implementation of Format.Open that calls open concurrently for each file. open may return any
 // number of parts, which must not depend on the other files in the set.
-func EachFile(open func(ctx context.Context, in *File, set *Set) ([]Part, error)) func(context.Context, *Set) ([]Part, error) {
-	return func(ctx context.Context, set *Set) ([]Part, error) {
+func EachFile(open func(ctx context.Context, notes note.Sink, in *File, set *Set) ([]Part, error)) func(context.Context, note.Sink, *Set) ([]Part, error) {
+	return func(ctx context.Context, notes note.Sink, set *Set) ([]Part, error) {
 		parts := make([][]Part, len(set.Files))
 		err := inflight.FromContext(ctx).For(ctx, len(set.Files), parallel.Requests, func(ctx context.Context, i int) (err error) {
-			parts[i], err = open(ctx, &File{set.Files[i]}, set)
+			parts[i], err = open(ctx, notes, &File{set.Files[i]}, set)
 			return err
 		})
 		if err != nil {
 			return nil, err
 		}
 		if i := slices.IndexFunc(parts, func(ofFile []Part) bool { return len(ofFile) > 0 }); i >= 0 {
-			set.notePartitionTypes(ctx, parts[i][0])
+			set.notePartitionTypes(notes, parts[i][0])
 		}
 		return set.Concat(parts), nil
 	}

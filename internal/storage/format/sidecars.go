@@ -6,6 +6,7 @@ import (
 	"slices"
 	"sync"
 
+	"github.com/shardfeed/shardfeed/internal/storage/note"
 	"github.com/shardfeed/shardfeed/internal/storage/source"
 )
 
@@ -17,12 +18,12 @@ func FindSidecars(ctx context.Context, f *Format, set Set) (files []source.File)
 	}
 	var mu sync.Mutex
 	byName := map[string]source.File{}
-	ctx = source.WatchSiblings(WithWarn(ctx, func(string) {}), func(file source.File) {
+	ctx = source.WatchSiblings(ctx, func(file source.File) {
 		mu.Lock()
 		defer mu.Unlock()
 		byName[file.Name] = file
 	})
-	_, _, _ = f.Groups(ctx, set) // errors are reported when the rows are read
+	_, _, _ = f.Groups(ctx, note.Discard, set) // errors are reported when the rows are read
 	for _, file := range set.Files {
 		delete(byName, file.Name)
 	}

@@ -1,15 +1,15 @@
 package format
 
 import (
-	"context"
 	"errors"
 
 	"github.com/shardfeed/shardfeed/internal/platform/memory"
+	"github.com/shardfeed/shardfeed/internal/storage/note"
 )
 
 // Skip discards the current row, which failed with err, and returns nil. It returns an error instead if mode does not
 // allow skipping the row. err must come from Err or ErrAt.
-func (r *Rows) Skip(ctx context.Context, mode Mode, err error) error {
+func (r *Rows) Skip(notes note.Sink, mode Mode, err error) error {
 	row, ok := errors.AsType[*RowError](err)
 	if mode.Skip == nil || !ok || errors.Is(err, memory.ErrInsufficient) {
 		return err
@@ -17,8 +17,8 @@ func (r *Rows) Skip(ctx context.Context, mode Mode, err error) error {
 	if errors.Is(err, ErrType) || errors.Is(err, ErrRestOfFile) || errors.Is(err, ErrDoubt) { // skipping the row would not help
 		return err
 	}
-	if onSkip, ok := ctx.Value(skippedKey{}).(func(*RowError)); ok {
-		onSkip(row)
+	if notes.Skipped != nil {
+		notes.Skipped(row)
 	}
 	if err := mode.Skip(row); err != nil {
 		return err
@@ -39,12 +39,4 @@ func (r *Rows) Skip(ctx context.Context, mode Mode, err error) error {
 	r.nextColumn = 0
 	r.baseRow++ // row numbers include skipped rows
 	return nil
-}
-
-type skippedKey struct{}
-
-// WithSkipObserver returns a context that makes Rows.Skip call onSkip for each skipped row, so that the caller can
-// count them. It does not affect which rows are skipped.
-func WithSkipObserver(ctx context.Context, onSkip func(*RowError)) context.Context {
-	return context.WithValue(ctx, skippedKey{}, onSkip)
 }

@@ -2,7 +2,6 @@ package heldout
 
 import (
 	"cmp"
-	"context"
 	"fmt"
 	"slices"
 	"sync/atomic"
@@ -10,15 +9,17 @@ import (
 	"github.com/shardfeed/shardfeed/internal/base/fault"
 	"github.com/shardfeed/shardfeed/internal/base/printable"
 	"github.com/shardfeed/shardfeed/internal/remote/redact"
+	"github.com/shardfeed/shardfeed/internal/rows/correction"
 	"github.com/shardfeed/shardfeed/internal/storage/columns/schema"
 	"github.com/shardfeed/shardfeed/internal/storage/format"
+	"github.com/shardfeed/shardfeed/internal/storage/note"
 	"github.com/shardfeed/shardfeed/internal/storage/scan"
 )
 
 // Matrix describes the matrix with automatically selected columns as the training split has it. It is nil for a
 // dataset that has no such matrix or no training split.
 type Matrix struct {
-	ctx          context.Context // receives the correction
+	notes        note.Sink // receives the correction
 	split        Training
 	columns      []string // all columns of the training split
 	members      []string
@@ -27,8 +28,8 @@ type Matrix struct {
 }
 
 // NewMatrix returns the matrix that selection takes from the training split, or nil if it would have no columns.
-func NewMatrix(ctx context.Context, train Training, preview scan.Preview, selection schema.Selection) *Matrix {
-	m := &Matrix{ctx: ctx, split: train, columns: columnNames(preview.Types), hasAllNames: preview.HasAllNames}
+func NewMatrix(notes note.Sink, train Training, preview scan.Preview, selection schema.Selection) *Matrix {
+	m := &Matrix{notes: notes, split: train, columns: columnNames(preview.Types), hasAllNames: preview.HasAllNames}
 	var index []string
 	for _, c := range preview.Types {
 		if c.Index {
@@ -56,7 +57,7 @@ func (m *Matrix) Arrange(members []string) {
 	}
 	slices.SortStableFunc(members, order)
 	if !m.hasReordered.Swap(true) {
-		format.NoteCorrection(m.ctx, "the columns of a matrix now have the order of the training split")
+		m.notes.Correct(correction.TrainingMatrixOrder)
 	}
 }
 

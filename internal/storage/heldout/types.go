@@ -2,17 +2,18 @@ package heldout
 
 import (
 	"cmp"
-	"context"
 	"fmt"
 	"maps"
 	"slices"
 
 	"github.com/shardfeed/shardfeed/internal/base/fault"
 	"github.com/shardfeed/shardfeed/internal/remote/redact"
+	"github.com/shardfeed/shardfeed/internal/rows/correction"
 	"github.com/shardfeed/shardfeed/internal/storage/cache"
 	"github.com/shardfeed/shardfeed/internal/storage/cache/decode"
 	"github.com/shardfeed/shardfeed/internal/storage/format"
 	"github.com/shardfeed/shardfeed/internal/storage/format/ipcfile"
+	"github.com/shardfeed/shardfeed/internal/storage/note"
 	"github.com/shardfeed/shardfeed/internal/storage/scan"
 	"github.com/shardfeed/shardfeed/internal/storage/source"
 )
@@ -34,7 +35,7 @@ type Options struct {
 	Wanted     format.Wanted
 	Types      map[string]string   // see shards.Options.Types
 	Categories map[string][]string // see shards.Options.Categories
-	Warn       func(string)
+	Notes      note.Sink
 	// KeepsTimeUnits indicates that rows contain times as values with their own units.
 	KeepsTimeUnits bool
 
@@ -44,7 +45,7 @@ type Options struct {
 // CompareTypes finds the wider types that the columns of split must take from train, which preview describes. It
 // returns an error if a selected column cannot be converted. An index stores that error with the column instead.
 // The result is nil if the splits cannot be compared.
-func CompareTypes(ctx context.Context, split Split, train Training, preview scan.Preview, o Options) (*Types, error) {
+func CompareTypes(split Split, train Training, preview scan.Preview, o Options) (*Types, error) {
 	path, found := split.Path, split.Found
 	maxFiles := 1 // a stream takes its types from the first file, and a table compares its final types again
 	if o.IsIndexing {
@@ -55,7 +56,7 @@ func CompareTypes(ctx context.Context, split Split, train Training, preview scan
 		own, err = split.Preview(MaxPreviewFiles, nil)
 	}
 	if err != nil {
-		return nil, train.ReportUncompared(path, err, o.Warn)
+		return nil, train.ReportUncompared(path, err, o.Notes.Warn)
 	}
 	c := &Types{path: redact.Path(path), trained: map[string]format.Column{}, opts: o}
 	c.isCSV = found.Format != nil && found.Format.Takes&format.TakesCSV != 0
@@ -63,7 +64,7 @@ func CompareTypes(ctx context.Context, split Split, train Training, preview scan
 	var widened []format.Column
 	if preview.IsPartial && !o.IsStreaming { // a training stream also takes its types from the first rows
 		widened, err = train.findWidenedTypes(preview, o.Wanted)
-		if err = train.ReportUncompared(path, err, o.Warn); err != nil {
+		if err = train.ReportUncompared(path, err, o.Notes.Warn); err != nil {
 			return nil, err
 		}
 	}
@@ -88,7 +89,7 @@ func CompareTypes(ctx context.Context, split Split, train Training, preview scan
 		trainedValues, trainErr := train.Preview(MaxPreviewFiles, names)
 		ownValues, err := split.Preview(MaxPreviewFiles, names)
 		if err = cmp.Or(trainErr, err); err != nil {
-			return nil, train.ReportUncompared(path, err, o.Warn)
+			return nil, train.ReportUncompared(path, err, o.Notes.Warn)
 		}
 		for name, widening := range differences {
 			isEmptyInTraining := widening.Unit == 0 && !trainedValues.Filled[name] && !hasLaterValue(name)
@@ -101,7 +102,7 @@ func CompareTypes(ctx context.Context, split Split, train Training, preview scan
 	if isTable && found.Shards == nil { // the caller passes Widen the types that result from decoding all files
 		return c, nil
 	}
-	_, err = c.Widen(ctx, own.Types)
+	_, err = c.Widen(own.Types)
 	return c, err
 }
 
@@ -143,7 +144,7 @@ func (c *Types) checkCategoryUnit(trained format.Column, types []format.Column) 
 
 // Widen adds the conversions that a held-out split with the given types needs to c.Widenings, and reports whether
 // there are any new ones. c may be nil.
-func (c *Types) Widen(ctx context.Context, types []format.Column) (hasChanged bool, err error) {
+func (c *Types) Widen(types []format.Column) (hasChanged bool, err error) {
 	if c == nil {
 		return false, nil
 	}
@@ -161,7 +162,7 @@ func (c *Types) Widen(ctx context.Context, types []format.Column) (hasChanged bo
 		}
 		c.Widenings[name], hasChanged = widening, true
 		if widening.Fault == "" {
-			format.NoteCorrection(ctx, "a column now has the type or time unit that it has in the training split")
+			c.opts.Notes.Correct(correction.TrainingTypes)
 		}
 		delete(c.trained, name)
 	}

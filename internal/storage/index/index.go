@@ -18,6 +18,7 @@ import (
 	"github.com/shardfeed/shardfeed/internal/storage/format"
 	"github.com/shardfeed/shardfeed/internal/storage/format/all"
 	"github.com/shardfeed/shardfeed/internal/storage/format/ipcfile"
+	"github.com/shardfeed/shardfeed/internal/storage/note"
 	"github.com/shardfeed/shardfeed/internal/storage/source"
 )
 
@@ -30,7 +31,7 @@ type Index struct {
 	SeparatorRevision int `json:"separator_revision,omitempty"`
 	// SelectionRevision is 1 if doubts about the choice of files were errors when the index was built.
 	SelectionRevision int `json:"selection_revision,omitempty"`
-	// Corrections lists the corrections that affect the selection of files or labels. See format.NoteCorrection.
+	// Corrections lists the corrections that affect the selection of files or labels. See package correction.
 	Corrections []string `json:"corrections,omitempty"`
 	// InputsKey is a hash of the file listing and the options. If part of an indexing job is rerun, it uses this hash
 	// to detect that the index is already complete.
@@ -40,7 +41,7 @@ type Index struct {
 	Groups    format.Groups    `json:"groups"`
 	Flat      View             `json:"flat"`               // nested columns flattened, for batches
 	Whole     *View            `json:"whole,omitempty"`    // nested columns intact, for Python rows; nil if equal to Flat
-	Warnings  []string         `json:"warnings,omitempty"` // emitted again whenever the index is opened
+	Warnings  []note.Note      `json:"warnings,omitempty"` // emitted again whenever the index is opened
 	retiredFields
 
 	// Lengths contains the sequence length histograms for Encode to write, one per shard in Flat, or nil. Use

@@ -2,7 +2,6 @@ package mapped
 
 import (
 	"context"
-	"fmt"
 	"slices"
 	"sync"
 	"time"
@@ -74,26 +73,26 @@ func (w *stallTracker) add(start, end time.Time) (warn bool) {
 // recordBucketWait records that a read was blocked on file, which is on a mounted bucket, from start until now. It
 // warns the user once if reads have been stalled for too long.
 func (t *Table) recordBucketWait(file string, start time.Time) {
-	if t.bucketStalls.add(start, time.Now()) && t.opts.Warn != nil {
-		t.opts.Warn([]string{file + " is read in place from a bucket mount, " +
+	if t.bucketStalls.add(start, time.Now()) {
+		t.opts.Notes.Warn(file + " is read in place from a bucket mount, " +
 			"which slows down loading by fetching far more data than needed; " +
 			`open the bucket's URL instead, such as s3://BUCKET/PATH, with Config.Order="streaming:auto"; ` +
-			"with rclone or gcsfuse, a cache large enough for all files also helps"})
+			"with rclone or gcsfuse, a cache large enough for all files also helps")
 	}
 }
 
 // largeDownload is the minimum table size, in bytes, for the warning that blobfuse2 downloads entire files.
 const largeDownload = 64 << 20
 
-// blobfuseWarnings returns a warning if the table maps a large amount of data from a blobfuse2 mount. The check is
+// warnAboutBlobfuse warns if the table maps a large amount of data from a blobfuse2 mount. The check is
 // based on size because blobfuse2 downloads files when they are opened, so reads never stall, and the mount does not
 // reveal whether it is in streaming mode.
-func (t *Table) blobfuseWarnings(ctx context.Context) []string {
+func (t *Table) warnAboutBlobfuse(ctx context.Context) {
 	file := t.shards[0].BucketPath()
 	if file == "" || t.Bytes() < largeDownload || !source.MountOf(ctx, file).Blobfuse {
-		return nil
+		return
 	}
-	return []string{fmt.Sprintf("the files in %s are memory-mapped from a blobfuse2 mount, whose file cache downloads each file completely "+
+	t.opts.Notes.Warnf("the files in %s are memory-mapped from a blobfuse2 mount, whose file cache downloads each file completely "+
 		"before any row of it can be read; to start sooner, open the container's URL instead, such as az://CONTAINER/PATH, "+
-		`with Config.Order="streaming:auto"`, slashpath.Dir(file))}
+		`with Config.Order="streaming:auto"`, slashpath.Dir(file))
 }

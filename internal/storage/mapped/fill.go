@@ -11,6 +11,7 @@ import (
 	"github.com/shardfeed/shardfeed/internal/base/fault"
 	"github.com/shardfeed/shardfeed/internal/storage/columns/schema"
 	"github.com/shardfeed/shardfeed/internal/storage/format/ipcfile"
+	"github.com/shardfeed/shardfeed/internal/storage/note"
 )
 
 // setFillValues sets the value that replaces nulls in each column, according to the table's options. If Options.Nulls
@@ -81,7 +82,7 @@ func expandNullError(ctx context.Context, err error, files Files, opts Options) 
 	if !ok {
 		return err
 	}
-	opts.isCountingNulls, opts.Checksums, opts.Warn = true, false, nil
+	opts.isCountingNulls, opts.Checksums, opts.Notes = true, false, note.Discard
 	t, openErr := Open(ctx, files, opts)
 	if openErr != nil {
 		return err

@@ -18,6 +18,7 @@ import (
 	"github.com/shardfeed/shardfeed/internal/storage/format/ipcfile"
 	"github.com/shardfeed/shardfeed/internal/storage/format/strips"
 	"github.com/shardfeed/shardfeed/internal/storage/index/manifest"
+	"github.com/shardfeed/shardfeed/internal/storage/note"
 	"github.com/shardfeed/shardfeed/internal/storage/source"
 )
 
@@ -30,10 +31,11 @@ type Options struct {
 	Order              func(a, b string) int // sorts columns that are not selected by name; nil keeps the file order
 	Checksums          bool
 	Alloc              batch.Allocator
-	Types              map[string]string       // the requested type of each column
-	Coded              []string                // columns that were converted to category or hash codes
-	Classes            map[string][]string     // the class names of the columns whose files lack them
-	Warn               func(messages []string) // may be nil
+	Types              map[string]string   // the requested type of each column
+	DeferredTypes      []string            // the values in Types that the caller converts to, so that they cause no warning
+	Coded              []string            // columns that were converted to category or hash codes
+	Classes            map[string][]string // the class names of the columns whose files lack them
+	Notes              note.Sink
 	// InSparse indicates that the table is a subtable of a Sparse table. It then maps all of its shards, because its
 	// owner enforces the mapping limit.
 	InSparse bool
@@ -140,8 +142,9 @@ func (t *Table) openShards(ctx context.Context, files Files) error {
 			return err
 		}
 	}
-	if t.opts.Warn != nil && len(t.shards) > 0 {
-		t.opts.Warn(append(t.collectWarnings(t.shards[0].File), t.blobfuseWarnings(ctx)...))
+	if t.opts.Notes.Receive != nil && len(t.shards) > 0 {
+		t.reportNotes(t.shards[0].File)
+		t.warnAboutBlobfuse(ctx)
 	}
 	if t.opts.Shared != nil && len(t.shards) > 0 {
 		t.shareSchema(t.opts.Shared)

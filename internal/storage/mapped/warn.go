@@ -1,28 +1,32 @@
 package mapped
 
 import (
-	"fmt"
 	"maps"
 	"slices"
 
+	"github.com/shardfeed/shardfeed/internal/rows/correction"
 	"github.com/shardfeed/shardfeed/internal/rows/timeunit"
-	"github.com/shardfeed/shardfeed/internal/rows/traits"
 	"github.com/shardfeed/shardfeed/internal/storage/format/ipcfile"
 )
 
-// collectWarnings returns warnings about options that are ignored or cannot be applied exactly, and the correction
+// reportNotes warns about options that are ignored or cannot be applied exactly, and reports the correction
 // for the tensor columns in file.
-func (t *Table) collectWarnings(file *ipcfile.File) (warnings []string) {
+func (t *Table) reportNotes(file *ipcfile.File) {
+	notes := t.opts.Notes
 	for _, f := range t.fills {
-		warnings = append(warnings, f.Warning)
+		if f.Warning != "" {
+			notes.Warn(f.Warning)
+		}
 	}
 	for _, l := range t.lists {
-		warnings = append(warnings, l.Warning)
+		if l.Warning != "" {
+			notes.Warn(l.Warning)
+		}
 	}
 	types := map[string]string{}
 	for _, c := range t.columns {
 		if file.HasTensors(c.Field.Name) {
-			warnings = append(warnings, traits.CorrectionPrefix+ipcfile.TensorCorrection)
+			notes.Correct(correction.TensorShapes)
 		}
 		types[c.Field.Name] = string(c.Kind)
 		if c.Kind == ipcfile.Number {
@@ -35,12 +39,14 @@ func (t *Table) collectWarnings(file *ipcfile.File) (warnings []string) {
 		if unit > 0 && (isRead || t.opts.Whole) {         // with Whole, the column may be a field of a struct that is not flattened
 			continue
 		}
+		if isRead && slices.Contains(t.opts.DeferredTypes, t.opts.Types[name]) {
+			continue
+		}
 		if isRead && actual != t.opts.Types[name] && t.opts.Hashes[name] == 0 {
-			warnings = append(warnings, fmt.Sprintf(traits.IgnoredTypeWarning+" of type %s: "+
-				"formats other than CSV only support conversion to category, hash:N and time[UNIT]", name, actual))
+			notes.Warnf("Options.Types has no effect on column %q of type %s: "+
+				"formats other than CSV only support conversion to category, hash:N and time[UNIT]", name, actual)
 		} else if !isRead && !file.Has(name) {
-			warnings = append(warnings, fmt.Sprintf("Options.Types has no effect: there is no column %q", name))
+			notes.Warnf("Options.Types has no effect: there is no column %q", name)
 		}
 	}
-	return slices.DeleteFunc(warnings, func(message string) bool { return message == "" })
 }

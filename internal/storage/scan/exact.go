@@ -7,6 +7,7 @@ import (
 	"github.com/shardfeed/shardfeed/internal/storage/cache/decode"
 	"github.com/shardfeed/shardfeed/internal/storage/format"
 	"github.com/shardfeed/shardfeed/internal/storage/format/retype"
+	"github.com/shardfeed/shardfeed/internal/storage/note"
 )
 
 // Known is a serializable form of the schema that a stream inferred from its first rows. It lets another
@@ -38,7 +39,7 @@ func (s *Stream) restoreSchema(saved *Known) {
 	h.required = make([]bool, len(h.types))
 	h.allNames = saved.All
 	h.readOptions.Classes = retype.ClassNames(h.types, s.retyper.Categories)
-	h.readOptions.Warn = nil // the original stream has already emitted these warnings
+	h.readOptions.Notes = note.Discard // the original stream has already emitted these warnings
 	for i, c := range h.types {
 		h.indexByName[c.Name] = i
 	}

@@ -16,6 +16,7 @@ import (
 	"github.com/shardfeed/shardfeed/internal/storage/format"
 	"github.com/shardfeed/shardfeed/internal/storage/format/ipcfile"
 	"github.com/shardfeed/shardfeed/internal/storage/format/retype"
+	"github.com/shardfeed/shardfeed/internal/storage/note"
 	"github.com/shardfeed/shardfeed/internal/storage/source"
 )
 
@@ -74,7 +75,7 @@ func (s *Stream) readHead() (*Window, error) {
 		scanner := s.Scan(peekCtx, []string{u.Name}, 0, Limit{Rows: sample.rows})
 		defer scanner.Close()
 		head, err := scanner.Next()
-		s.schema.readOptions.Warn = nil // other windows would repeat the head's warnings
+		s.schema.readOptions.Notes = note.Discard // other windows would repeat the head's warnings
 		return head, err
 	}
 	return nil, fmt.Errorf("shards: %s has no rows that can be read; a stream requires at least one row", s.Path)
@@ -147,7 +148,7 @@ func (s *Stream) sampleUnit(ctx context.Context, u *Unit) (*schemaSample, error)
 	err := s.readUnit(ctx, u.Name, 0, s.indexedTypes(), func(b block) error {
 		for _, c := range b.columns {
 			if c.Note != "" && s.set.Wanted.Has(c.Name) { // warn now: the note is not repeated once the column is kept as JSON
-				s.warn(b.path + ": " + c.Note)
+				s.notes.Warn(b.path + ": " + c.Note)
 			}
 		}
 		return v.add(b)
@@ -181,7 +182,10 @@ func (s *Stream) indexedTypes() []format.Column {
 // newSchema returns an empty schema with the stream's options. firstFile is the file that the types are inferred
 // from.
 func (s *Stream) newSchema(firstFile string) *streamSchema {
-	h := &streamSchema{indexByName: map[string]int{}, firstFile: firstFile, wanted: s.set.Wanted, readOptions: s.Options.ReadOptions(s.Format), warn: s.warn}
+	h := &streamSchema{
+		indexByName: map[string]int{}, firstFile: firstFile, wanted: s.set.Wanted,
+		readOptions: s.Options.ReadOptions(s.Format), warn: s.notes.Warn,
+	}
 	h.whole = h.readOptions.Whole
 	h.exact = s.Exact
 	h.choice = s.set.Choice
@@ -199,10 +203,10 @@ func (s *Stream) newSchema(firstFile string) *streamSchema {
 // buildSchema builds the stream's schema from a sample of the first rows of u, the index (if any) and the user's
 // options. It returns an error if a selected column is missing or unreadable.
 func (s *Stream) buildSchema(sample *schemaSample, u *Unit) (*streamSchema, error) {
-	s.Options.NoteFillCorrection(s.ctx, s.Format)
+	s.Options.NoteFillCorrection(s.notes, s.Format)
 	h := s.newSchema(u.path)
 	h.firstFileColumns = slices.Clone(sample.types)
-	keys, err := cache.FindKeys(s.ctx, s.Path, s.Index, s.Options, sample.types)
+	keys, err := cache.FindKeys(s.ctx, s.notes, s.Path, s.Index, s.Options, sample.types)
 	if err != nil {
 		return nil, fmt.Errorf("shards: %w", err)
 	}

@@ -101,11 +101,11 @@ func (b *builder) dropMismatched(types []format.Column) (_ []format.Column, reas
 // that column. Every scan switches at the same row, so the windows are reproducible.
 func (s *Stream) readWithTypes(ctx context.Context, r *unitReader, p format.Part, types []format.Column) error {
 	if p.Typed == nil || types == nil {
-		return r.readPart(ctx, &p)
+		return r.readPart(ctx, s.notes, &p)
 	}
 	for first := r.row; ; r.row = first {
 		typed := p.Typed(types)
-		err := r.readPart(ctx, &typed)
+		err := r.readPart(ctx, s.notes, &typed)
 		typeErr, ok := errors.AsType[*format.TypeError](err)
 		if !ok || r.visitErr != nil {
 			return err

@@ -36,7 +36,7 @@ func (s *Stream) Preview(maxUnits int, readsRows bool) (Preview, error) {
 			return all, err
 		}
 	}
-	keys, err := cache.FindKeys(s.ctx, s.Path, s.Index, s.Options, all.Types)
+	keys, err := cache.FindKeys(s.ctx, s.notes, s.Path, s.Index, s.Options, all.Types)
 	if order := format.ColumnOrder(keys); order != nil {
 		slices.SortStableFunc(all.Types, func(a, b format.Column) int { return order(a.Name, b.Name) })
 	}

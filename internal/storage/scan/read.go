@@ -7,6 +7,7 @@ import (
 
 	"github.com/shardfeed/shardfeed/internal/base/fault"
 	"github.com/shardfeed/shardfeed/internal/storage/format"
+	"github.com/shardfeed/shardfeed/internal/storage/note"
 )
 
 // block is a group of rows that a decoder returns at one time, along with its position in the unit (usually a file)
@@ -69,7 +70,7 @@ type unitReader struct {
 	initialColumns []string // column names in the first decoded block
 }
 
-func (r *unitReader) readPart(ctx context.Context, p *format.Part) error {
+func (r *unitReader) readPart(ctx context.Context, notes note.Sink, p *format.Part) error {
 	first := r.row
 	if p.Rows >= 0 && first+p.Rows <= r.next {
 		r.row += p.Rows
@@ -92,7 +93,7 @@ func (r *unitReader) readPart(ctx context.Context, p *format.Part) error {
 	}
 	for {
 		r.row = first
-		if err := p.Read(ctx, write); r.visitErr != nil || !errors.Is(err, format.ErrAgain) {
+		if err := p.Read(ctx, notes, write); r.visitErr != nil || !errors.Is(err, format.ErrAgain) {
 			return err
 		}
 	}

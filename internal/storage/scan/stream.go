@@ -15,6 +15,7 @@ import (
 	"github.com/shardfeed/shardfeed/internal/storage/format"
 	"github.com/shardfeed/shardfeed/internal/storage/format/retype"
 	"github.com/shardfeed/shardfeed/internal/storage/index"
+	"github.com/shardfeed/shardfeed/internal/storage/note"
 	"github.com/shardfeed/shardfeed/internal/storage/source"
 )
 
@@ -47,7 +48,7 @@ type Stream struct {
 
 	ctx         context.Context // canceled by Close
 	cancel      context.CancelCauseFunc
-	warn        func(string)
+	notes       note.Sink  // Options.Notes, without repetitions
 	set         format.Set // decoder options; the Files field is left empty
 	retyper     retype.Retyper
 	schema      *streamSchema // nil until the schema has been inferred
@@ -66,15 +67,14 @@ var errClosed = errors.New("shards: the stream is closed")
 func Open(ctx context.Context, cfg Config) (_ *Stream, err error) {
 	opts := cfg.Options
 	s := &Stream{Config: cfg, byName: map[string]*Unit{}, hasJSON: cfg.Format.HasJSON(cfg.Files)}
-	warnLimited := cache.LimitWarnings(opts.Warn)
-	s.warn = func(message string) { warnLimited([]string{message}) }
-	s.ctx, s.cancel = context.WithCancelCause(format.WithWarn(ctx, s.warn))
+	s.notes = note.Limit(opts.Notes)
+	s.ctx, s.cancel = context.WithCancelCause(ctx)
 	defer func() {
 		if err != nil {
 			s.cancel(errClosed)
 		}
 	}()
-	s.bad = &badRows{limit: opts.SkipBad, report: opts.Skipped, warn: opts.Warn, seen: map[badRow]bool{}}
+	s.bad = &badRows{limit: opts.SkipBad, report: opts.Skipped, warn: opts.Notes.Warn, seen: map[badRow]bool{}}
 	s.set = format.Set{Options: opts.FormatOptions(cfg.Format), Mode: format.Mode{Whole: opts.Read.WholeColumns(), Streamed: true, Exact: cfg.Exact}}
 	s.set.Refs = false // windows hold copies of their values, not references to files
 	s.set.Mode.IsLate = s.isLate
@@ -83,7 +83,7 @@ func Open(ctx context.Context, cfg Config) (_ *Stream, err error) {
 	}
 	if cfg.Index != nil {
 		s.set.Mode.Plan = cache.ViewOf(cfg.Index, s.set.Mode.Whole).Plan
-		warnLimited(format.NeededAtOpen(cfg.Index.Warnings))
+		s.notes.Add(note.NeededAtOpen(cfg.Index.Warnings)...)
 	}
 	if err := s.checkDeclaredTypes(); err != nil {
 		return nil, err

@@ -167,7 +167,7 @@ func (s *Stream) inferGroups(ctx context.Context, sample [][]source.File) (forma
 	}
 	var groups format.Groups
 	err := detectStorageErrors(ctx, func(ctx context.Context) (err error) {
-		groups, _, err = s.Format.Groups(ctx, set)
+		groups, _, err = s.Format.Groups(ctx, s.notes, set)
 		return err
 	})
 	if err == nil || s.bad.limit == 0 || !s.isSkippable(ctx, nil, err) {
@@ -197,7 +197,7 @@ func (s *Stream) openFiles(ctx context.Context, numbers []int) (parts []format.P
 	if set.Files, err = s.filesByNumber(ctx, numbers); err != nil {
 		return nil, err
 	}
-	if parts, err = s.Format.Parts(ctx, &set); err != nil {
+	if parts, err = s.Format.Parts(ctx, s.notes, &set); err != nil {
 		return nil, err
 	}
 	for i, p := range parts {

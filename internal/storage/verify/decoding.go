@@ -16,18 +16,19 @@ import (
 	"github.com/shardfeed/shardfeed/internal/storage/format/json"
 	"github.com/shardfeed/shardfeed/internal/storage/format/webdataset"
 	"github.com/shardfeed/shardfeed/internal/storage/mapped"
+	"github.com/shardfeed/shardfeed/internal/storage/note"
 	"github.com/shardfeed/shardfeed/internal/storage/source"
 )
 
 // verifyWithInference is like verifyByDecoding. If files that contain JSON fail, it infers a schema from all rows and
 // tries again, as Open does, because the rows may simply differ in structure.
-func verifyWithInference(ctx context.Context, path string, f *format.Format, set *format.Set, decodeImage func([]byte) error, report func(Problem)) Totals {
+func verifyWithInference(
+	ctx context.Context, notes note.Sink, path string, f *format.Format, set *format.Set, decodeImage func([]byte) error, report func(Problem),
+) Totals {
 	if f.HasJSON(set.Files) {
-		first, warnings := format.CollectWarnings(ctx)
-		if v := verifyByDecoding(first, path, f, set, decodeImage, func(Problem) {}); v.Bad == 0 {
-			for _, message := range warnings() {
-				format.Warn(ctx, message)
-			}
+		first, warnings := notes.Collect()
+		if v := verifyByDecoding(ctx, first, path, f, set, decodeImage, func(Problem) {}); v.Bad == 0 {
+			notes.Add(warnings()...)
 			return v
 		}
 		plan, err := json.NewPlan(ctx, f, *set, nil)
@@ -37,7 +38,7 @@ func verifyWithInference(ctx context.Context, path string, f *format.Format, set
 		}
 		set = &format.Set{Files: set.Files, Options: set.Options, Mode: format.Mode{Plan: plan}}
 	}
-	return verifyByDecoding(ctx, path, f, set, decodeImage, report)
+	return verifyByDecoding(ctx, notes, path, f, set, decodeImage, report)
 }
 
 // verifier counts files and rows, and reports each problem once.
@@ -61,11 +62,13 @@ func (v *verifier) reportBad(name string, err error) {
 
 // verifyByDecoding verifies files that cannot be memory-mapped by decoding all their rows. It calls report for each
 // problem.
-func verifyByDecoding(ctx context.Context, path string, f *format.Format, set *format.Set, decodeImage func([]byte) error, report func(Problem)) Totals {
+func verifyByDecoding(
+	ctx context.Context, notes note.Sink, path string, f *format.Format, set *format.Set, decodeImage func([]byte) error, report func(Problem),
+) Totals {
 	files := set.Files
 	v := newVerifier(len(files), report)
 	open := func(files ...source.File) ([]format.Part, error) {
-		return f.Open(source.WithPeeking(ctx), &format.Set{Files: files, Options: set.Options, Mode: set.Mode})
+		return f.Open(source.WithPeeking(ctx), notes, &format.Set{Files: files, Options: set.Options, Mode: set.Mode})
 	}
 	for _, file := range files {
 		if discover.IsUnexpectedlyEmpty(file) {
@@ -97,7 +100,7 @@ func verifyByDecoding(ctx context.Context, path string, f *format.Format, set *f
 			v.reportBad(path, err)
 		}
 	}
-	v.verifyParts(ctx, path, parts, set.Choice, decodeImage)
+	v.verifyParts(ctx, notes, path, parts, set.Choice, decodeImage)
 	return v.Totals
 }
 
@@ -110,7 +113,7 @@ type partResult struct {
 }
 
 // decodeParts decodes parts and their images in parallel.
-func decodeParts(ctx context.Context, path string, parts []format.Part, decodeImage func([]byte) error) []partResult {
+func decodeParts(ctx context.Context, notes note.Sink, path string, parts []format.Part, decodeImage func([]byte) error) []partResult {
 	results := make([]partResult, len(parts))
 	size := int64(0)
 	for _, p := range parts {
@@ -120,7 +123,7 @@ func decodeParts(ctx context.Context, path string, parts []format.Part, decodeIm
 	_ = parallel.For(context.WithoutCancel(ctx), len(parts), cache.Workers(ctx, path, len(parts), size), func(_ context.Context, i int) error {
 		r := &results[i]
 		hasValues := map[string]bool{}
-		r.types, r.rows, r.err = decode.InferSchema(ctx, parts[i], func(columns []format.Column, first int) {
+		r.types, r.rows, r.err = decode.InferSchema(ctx, notes, parts[i], func(columns []format.Column, first int) {
 			if first == 0 {
 				r.images = nil
 			}
@@ -149,9 +152,9 @@ func decodeParts(ctx context.Context, path string, parts []format.Part, decodeIm
 }
 
 // recordResult counts the rows of p, and reports its error or its corrupt images.
-func (v *verifier) recordResult(ctx context.Context, path string, p format.Part, r partResult, decodeImage func([]byte) error) {
+func (v *verifier) recordResult(ctx context.Context, notes note.Sink, path string, p format.Part, r partResult, decodeImage func([]byte) error) {
 	if isFaultOfOneSample(p, r.err) {
-		v.verifyInSlices(ctx, path, p, r.err, decodeImage)
+		v.verifyInSlices(ctx, notes, path, p, r.err, decodeImage)
 		return
 	}
 	v.Rows += r.rows
@@ -171,8 +174,8 @@ func (v *verifier) recordResult(ctx context.Context, path string, p format.Part,
 
 // verifyParts decodes parts in parallel, counts their rows, and reports decoding errors, incompatible schemas and
 // corrupt images.
-func (v *verifier) verifyParts(ctx context.Context, path string, parts []format.Part, choice format.Choice, decodeImage func([]byte) error) {
-	results := decodeParts(ctx, path, parts, decodeImage)
+func (v *verifier) verifyParts(ctx context.Context, notes note.Sink, path string, parts []format.Part, choice format.Choice, decodeImage func([]byte) error) {
+	results := decodeParts(ctx, notes, path, parts, decodeImage)
 	var types []format.Column
 	var schemas decode.Schemas
 	for i, r := range results {
@@ -183,7 +186,7 @@ func (v *verifier) verifyParts(ctx context.Context, path string, parts []format.
 				types = all
 			}
 		}
-		v.recordResult(ctx, path, parts[i], r, decodeImage)
+		v.recordResult(ctx, notes, path, parts[i], r, decodeImage)
 	}
 	decode.MarkRespelled(types, func(yield func(string, []format.Column) bool) {
 		for i, r := range results {
@@ -197,9 +200,9 @@ func (v *verifier) verifyParts(ctx context.Context, path string, parts []format.
 	}
 	unrelated, warning := schemas.Compare()
 	if warning != "" {
-		format.Warn(ctx, warning)
+		notes.Warn(warning)
 	}
-	for _, doubt := range []*format.Doubt{webdataset.FindMixedSplits(path, decode.Parts(parts).SplitKeys()), unrelated} {
+	for _, doubt := range []*note.Doubt{webdataset.FindMixedSplits(path, decode.Parts(parts).SplitKeys()), unrelated} {
 		if doubt == nil {
 			continue
 		}

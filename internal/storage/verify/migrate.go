@@ -16,6 +16,7 @@ import (
 	"github.com/shardfeed/shardfeed/internal/storage/format"
 	"github.com/shardfeed/shardfeed/internal/storage/format/all"
 	"github.com/shardfeed/shardfeed/internal/storage/index"
+	"github.com/shardfeed/shardfeed/internal/storage/note"
 	"github.com/shardfeed/shardfeed/internal/storage/source"
 )
 
@@ -23,7 +24,7 @@ import (
 
 // verifyUncheckedIndex is like verifyIndex for an index of v0.12.0 or earlier. It also reports where a new index would differ.
 func verifyUncheckedIndex(
-	ctx context.Context, path string, x *index.Index, o cache.Options, decode func([]byte) error, report func(Problem),
+	ctx context.Context, notes note.Sink, path string, x *index.Index, o cache.Options, decode func([]byte) error, report func(Problem),
 ) (Totals, error) {
 	// Apply the current rules to the members of archives, and to metadata files.
 	o.Format.Choice = format.Choice{EveryFile: x.Options.Split == discover.EveryFile, AllSplits: x.Options.Split == "all"}
@@ -32,16 +33,14 @@ func verifyUncheckedIndex(
 		return Totals{}, err
 	}
 	v := newVerifier(len(x.Files.Names), report)
-	quiet, warnings := format.CollectWarnings(ctx)
-	v.verifyParts(quiet, x.Located.Dir(), parts, o.Format.Choice, decode)
-	for _, warning := range warnings() {
-		format.Warn(ctx, warning)
-	}
-	reasons := correctionErrors(warnings())
+	quiet, collected := notes.Collect()
+	v.verifyParts(ctx, quiet, x.Located.Dir(), parts, o.Format.Choice, decode)
+	notes.Add(collected()...)
+	reasons := correctionErrors(collected())
 	if v.Bad > 0 {
 		reasons = append(reasons, errors.New("v0.12.0 or earlier built the index with other rules, which may be the cause of these problems"))
 	} else if reasons == nil {
-		reasons = recheckIndexedFiles(ctx, x)
+		reasons = recheckIndexedFiles(ctx, notes, x)
 	}
 	for _, reason := range reasons {
 		v.reportBad(path, fmt.Errorf("%w; the index needs to be built again", reason))
@@ -51,7 +50,7 @@ func verifyUncheckedIndex(
 
 // recheckIndexedFiles applies the current rules for selecting files to an index of v0.12.0 or earlier. It returns the
 // reasons why a new index would be refused, or would omit some of the files or label them differently.
-func recheckIndexedFiles(ctx context.Context, x *index.Index) (reasons []error) {
+func recheckIndexedFiles(ctx context.Context, notes note.Sink, x *index.Index) (reasons []error) {
 	numbers := make([]int, x.NumListed())
 	for i := range numbers {
 		numbers[i] = i
@@ -77,18 +76,18 @@ func recheckIndexedFiles(ctx context.Context, x *index.Index) (reasons []error) 
 	if name := path.Base(dir); x.Options.NoClasses && x.Options.Split != "" && splitname.HasAny(name) && splitname.Topic(name) != "" {
 		dir = slashpath.Dir(dir) // the split may have been selected by the name of a class, such as bullet_train
 	}
-	quiet, warnings := format.CollectWarnings(ctx)
+	quiet, collected := notes.Collect()
 	opts := discover.Options{Split: x.Options.Split, Config: x.Options.Config, Format: x.Options.Options, Unread: func(string) {}}
-	opts.Indexing, opts.SkipBad = true, x.Options.SkipBad
-	found, err := discover.Find(quiet, dir, opts)
+	opts.Indexing, opts.SkipBad, opts.Notes = true, x.Options.SkipBad, quiet
+	found, err := discover.Find(ctx, dir, opts)
 	if err != nil && !errors.Is(err, format.ErrDoubt) && all.Lookup(x.Format).Folder { // dir may lie inside the split
 		opts.Split, opts.Config = "", ""
-		found, err = discover.Find(quiet, dir, opts)
+		found, err = discover.Find(ctx, dir, opts)
 	}
 	if _, hasSplits := errors.AsType[*discover.SplitError](err); hasSplits || fault.KindOf(err) == fault.BadOption {
 		return []error{errors.New(strings.TrimPrefix(err.Error(), "shards: "))}
 	} else if err != nil { // for example, a web server cannot list a directory
-		format.Warn(ctx, fmt.Sprintf("cannot check whether the index has the right files of %s: %v", dir, err))
+		notes.Warnf("cannot check whether the index has the right files of %s: %v", dir, err)
 		return nil
 	}
 	isSelected := map[string]bool{}
@@ -99,5 +98,5 @@ func recheckIndexedFiles(ctx context.Context, x *index.Index) (reasons []error) 
 	if hasSameFiles && found.Members == nil && slices.Equal(found.Classes, x.Options.Classes) {
 		return nil // any correction concerns files that were added later
 	}
-	return correctionErrors(warnings())
+	return correctionErrors(collected())
 }

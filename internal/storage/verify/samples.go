@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/shardfeed/shardfeed/internal/storage/format"
+	"github.com/shardfeed/shardfeed/internal/storage/note"
 	"github.com/shardfeed/shardfeed/internal/storage/source"
 )
 
@@ -18,15 +19,15 @@ func isFaultOfOneSample(p format.Part, err error) bool {
 
 // verifyInSlices verifies a part whose read has failed with err at one of its files. It reads ever smaller slices of
 // the part, so that it reports every bad file, and counts the rows of the others.
-func (v *verifier) verifyInSlices(ctx context.Context, path string, p format.Part, err error, decodeImage func([]byte) error) {
+func (v *verifier) verifyInSlices(ctx context.Context, notes note.Sink, path string, p format.Part, err error, decodeImage func([]byte) error) {
 	const numSlices = 16
 	var pieces []format.Part
 	for first, size := 0, (p.Rows+numSlices-1)/numSlices; first < p.Rows; first += size {
 		pieces = append(pieces, p.Slice(first, min(size, p.Rows-first)))
 	}
-	results := decodeParts(ctx, path, pieces, decodeImage)
+	results := decodeParts(ctx, notes, path, pieces, decodeImage)
 	for i, r := range results {
-		v.recordResult(ctx, path, pieces[i], r, decodeImage)
+		v.recordResult(ctx, notes, path, pieces[i], r, decodeImage)
 	}
 	if !slices.ContainsFunc(results, func(r partResult) bool { return r.err != nil }) { // the failure was temporary
 		v.reportBad(failedFile(p, err), err)

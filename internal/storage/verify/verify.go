@@ -18,6 +18,7 @@ import (
 	"github.com/shardfeed/shardfeed/internal/storage/format/arrow"
 	"github.com/shardfeed/shardfeed/internal/storage/format/ipcfile"
 	"github.com/shardfeed/shardfeed/internal/storage/mapped"
+	"github.com/shardfeed/shardfeed/internal/storage/note"
 	"github.com/shardfeed/shardfeed/internal/storage/source"
 )
 
@@ -47,10 +48,11 @@ func Dataset(path string, opts storage.Options, decode func(image []byte) error,
 	if opts.Context, err = inflight.With(opts.Context); err != nil {
 		return sum, err
 	}
-	ctx, warnings := format.CollectWarnings(source.With(opts.Context, "", opts.Warn))
+	ctx := source.With(opts.Context, "", opts.Warn)
 	defer source.Release(ctx)
-	warn := opts.Warn
-	opts.Warn = func(message string) { format.Warn(ctx, message) }
+	user := opts.Notes
+	notes, collected := user.Collect()
+	opts.Notes, opts.Warn = notes, notes.Warn
 	isBad := map[string]bool{}
 	record := func(p Problem) {
 		isBad[p.File] = true
@@ -66,41 +68,43 @@ func Dataset(path string, opts storage.Options, decode func(image []byte) error,
 			}
 			break
 		}
-		v := verifySubset(ctx, redact.Path(path), found, opts.CacheOptionsFor(found).Format, decode, record)
+		v := verifySubset(ctx, notes, redact.Path(path), found, opts.CacheOptionsFor(found).Format, decode, record)
 		for _, doubt := range found.Doubts {
 			v.Bad++
-			report(newFileProblem(redact.Path(path), doubt))
+			report(newFileProblem(redact.Path(path), doubt.Err))
 		}
 		listed := 0
 		for _, rows := range found.Counts {
 			listed += rows
 		}
 		if found.Counts != nil && v.Bad == 0 && v.Rows != listed {
-			format.WarnMismatch(ctx, redact.Path(path), "the row counts in the dataset's shard list",
-				fmt.Sprintf("found %d rows instead of %d", v.Rows, listed))
+			notes.Add(note.Mismatch(redact.Path(path), "the row counts in the dataset's shard list",
+				fmt.Sprintf("found %d rows instead of %d", v.Rows, listed)))
 		}
-		if _, err := found.HistogramLoader(ctx)(ctx); err != nil {
+		if _, err := found.HistogramLoader(ctx, notes)(ctx); err != nil {
 			v.Files, v.Bad = v.Files+1, v.Bad+1
 			report(newArrowProblem(path, err))
 		}
 		sum = Totals{sum.Files + v.Files, sum.Bad + v.Bad, sum.Rows + v.Rows}
 	}
-	for _, message := range warnings() {
-		if file, ok := format.ParseMismatch(message); ok && !isBad[file] {
+	for _, n := range collected() {
+		if n.Kind == note.KindMismatch && !isBad[n.File] {
 			sum.Bad++
-			record(newFileProblem(file, errors.New(message)))
+			record(newFileProblem(n.File, errors.New(n.Text)))
 		} else {
-			warn(message)
+			user.Add(n)
 		}
 	}
 	return sum, err
 }
 
 // verifySubset verifies the files of one dataset config (subset), and calls report for each problem.
-func verifySubset(ctx context.Context, path string, found *discover.Found, opts format.Options, decode func([]byte) error, report func(Problem)) Totals {
+func verifySubset(
+	ctx context.Context, notes note.Sink, path string, found *discover.Found, opts format.Options, decode func([]byte) error, report func(Problem),
+) Totals {
 	names := found.Shards
 	if names == nil {
-		return verifyWithInference(ctx, path, found.Format, &format.Set{Files: found.Files, Options: opts}, decode, report)
+		return verifyWithInference(ctx, notes, path, found.Format, &format.Set{Files: found.Files, Options: opts}, decode, report)
 	}
 	files := map[string][]source.File{}
 	for i, f := range found.Files {
@@ -126,11 +130,11 @@ func verifySubset(ctx context.Context, path string, found *discover.Found, opts 
 	for _, name := range names {
 		fields, rows, partial, err := mapped.Check(name, found.Manifests, decode)
 		if err == nil && partial {
-			verifyByDecoding(ctx, name, arrow.Format, &format.Set{Files: files[name], Options: opts}, nil, func(p Problem) { err = p.Err })
+			verifyByDecoding(ctx, notes, name, arrow.Format, &format.Set{Files: files[name], Options: opts}, nil, func(p Problem) { err = p.Err })
 		}
 		if errors.Is(err, ipcfile.ErrEncoding) && mapped.NeedsDecoding(name, found.Manifests) {
-			if f, file, unknown := discover.DetectFormat(ctx, name, files[name], opts); unknown == nil { // otherwise err is reported
-				if d := verifyByDecoding(ctx, name, f, &format.Set{Files: file, Options: opts}, decode, func(Problem) {}); d.Bad == 0 && d.Rows > 0 {
+			if f, file, unknown := discover.DetectFormat(ctx, notes, name, files[name], opts); unknown == nil { // otherwise err is reported
+				if d := verifyByDecoding(ctx, notes, name, f, &format.Set{Files: file, Options: opts}, decode, func(Problem) {}); d.Bad == 0 && d.Rows > 0 {
 					v.Rows += d.Rows
 					continue
 				}

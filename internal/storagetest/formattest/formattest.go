@@ -18,6 +18,7 @@ import (
 	"github.com/shardfeed/shardfeed/internal/storage/format"
 	"github.com/shardfeed/shardfeed/internal/storage/format/all"
 	"github.com/shardfeed/shardfeed/internal/storage/format/ipcfile"
+	"github.com/shardfeed/shardfeed/internal/storage/note"
 	"github.com/shardfeed/shardfeed/internal/storage/source"
 	"github.com/shardfeed/shardfeed/internal/storagetest/parttest"
 	"github.com/shardfeed/shardfeed/internal/testsupport/long"
@@ -174,33 +175,33 @@ func (c Case) write(t testing.TB) string {
 }
 
 // open detects the format of the dataset at path, and returns the format and the dataset's parts.
-func open(ctx context.Context, path string, opts format.Options) (*format.Format, []format.Part, error) {
+func open(ctx context.Context, notes note.Sink, path string, opts format.Options) (*format.Format, []format.Part, error) {
 	files, err := source.List(ctx, path)
 	if err != nil {
 		return nil, nil, err
 	}
-	f, files, err := all.Choose(ctx, files, opts)
+	f, files, err := all.Choose(ctx, notes, files, opts)
 	if err != nil {
 		return nil, nil, err
 	}
-	f.WarnUnused(ctx, opts, files)
-	parts, err := f.Parts(ctx, &format.Set{Files: files, Options: opts})
+	f.WarnUnused(notes, opts, files)
+	parts, err := f.Parts(ctx, notes, &format.Set{Files: files, Options: opts})
 	return f, parts, err
 }
 
 // read reads all rows of the dataset at path. messages contains the warnings and column errors, one per line.
 func read(ctx context.Context, path string, opts format.Options) (columns []format.Column, messages string, err error) {
-	ctx, warnings := format.CollectWarnings(ctx)
-	_, parts, err := open(ctx, path, opts)
+	notes, warnings := note.Discard.Collect()
+	_, parts, err := open(ctx, notes, path, opts)
 	if err != nil {
 		return nil, "", err
 	}
 	for i, p := range parts {
-		parts[i].Read = func(_ context.Context, write func([]format.Column) error) error {
-			return p.Read(ctx, func(block []format.Column) error {
+		parts[i].Read = func(_ context.Context, _ note.Sink, write func([]format.Column) error) error {
+			return p.Read(ctx, notes, func(block []format.Column) error {
 				for _, c := range block {
 					if c.Fault != "" {
-						format.Warn(ctx, c.Fault)
+						notes.Warn(c.Fault)
 					}
 				}
 				return write(block)
@@ -208,7 +209,11 @@ func read(ctx context.Context, path string, opts format.Options) (columns []form
 		}
 	}
 	columns, err = parttest.ReadAll(parts)
-	return columns, strings.Join(warnings(), "\n"), err
+	var texts []string
+	for _, n := range warnings() {
+		texts = append(texts, n.String())
+	}
+	return columns, strings.Join(texts, "\n"), err
 }
 
 // render formats columns in the notation of Case.Want.

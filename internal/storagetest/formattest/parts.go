@@ -11,6 +11,7 @@ import (
 	"github.com/shardfeed/shardfeed/internal/files/slashpath"
 	"github.com/shardfeed/shardfeed/internal/storage/format"
 	"github.com/shardfeed/shardfeed/internal/storage/format/all"
+	"github.com/shardfeed/shardfeed/internal/storage/note"
 	"github.com/shardfeed/shardfeed/internal/storage/source"
 	"github.com/shardfeed/shardfeed/internal/storagetest/parttest"
 )
@@ -26,7 +27,7 @@ type caseRunner struct {
 // open returns the parts of the dataset. It fails the test if the detected format is not d.format.
 func (d *caseRunner) open(t *testing.T) []format.Part {
 	t.Helper()
-	f, parts, err := open(t.Context(), d.path, d.Options)
+	f, parts, err := open(t.Context(), note.Discard, d.path, d.Options)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -90,10 +91,10 @@ func (d *caseRunner) testStop(t *testing.T) {
 		if columns, _ := parttest.ReadAll([]format.Part{p}); len(columns) == 0 {
 			continue // an empty part never calls write
 		}
-		if err := p.Read(t.Context(), func([]format.Column) error { return errWrite }); !errors.Is(err, errWrite) {
+		if err := p.Read(t.Context(), note.Discard, func([]format.Column) error { return errWrite }); !errors.Is(err, errWrite) {
 			t.Errorf("part %s returned %v, want the error from the write callback", p.Name, err)
 		}
-		if err := p.Read(canceledCtx, func([]format.Column) error { return nil }); !errors.Is(err, context.Canceled) {
+		if err := p.Read(canceledCtx, note.Discard, func([]format.Column) error { return nil }); !errors.Is(err, context.Canceled) {
 			t.Errorf("part %s returned %v after its context was canceled, want ctx.Err()", p.Name, err)
 		}
 	}
@@ -103,7 +104,7 @@ func (d *caseRunner) testWanted(t *testing.T) {
 	parttest.CheckWanted(t, d.columns, func(wanted format.Wanted) ([]format.Part, error) {
 		opts := d.Options
 		opts.Wanted = wanted
-		_, parts, err := open(t.Context(), d.path, opts)
+		_, parts, err := open(t.Context(), note.Discard, d.path, opts)
 		return parts, err
 	})
 }

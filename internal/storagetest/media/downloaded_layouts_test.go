@@ -10,7 +10,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/shardfeed/shardfeed/internal/rows/fingerprint"
+	"github.com/shardfeed/shardfeed/internal/rows/correction"
 	"github.com/shardfeed/shardfeed/internal/storage"
 	"github.com/shardfeed/shardfeed/internal/storagetest"
 )
@@ -142,7 +142,7 @@ func TestCorrectionsInsideZipArchivesApplyToLaterStates(t *testing.T) {
 		"":    storagetest.Photos("cat", "dog").With("preview.jpg", storagetest.FakeJPEG("preview")),
 	} {
 		corrections := storagetest.MustOpen(t, inZip(t, files), storage.Options{Cache: t.TempDir(), Split: split, Warn: func(string) {}}).Traits().Corrections
-		if len(fingerprint.CorrectionsAfterV13(corrections)) != 1 {
+		if len(correction.Affecting(correction.V13, corrections)) != 1 {
 			t.Errorf("split %q: got the corrections %q", split, corrections)
 		}
 	}

@@ -12,6 +12,7 @@ import (
 
 	"github.com/shardfeed/shardfeed/internal/files/slashpath"
 	"github.com/shardfeed/shardfeed/internal/storage/format"
+	"github.com/shardfeed/shardfeed/internal/storage/note"
 	"github.com/shardfeed/shardfeed/internal/storage/source"
 )
 
@@ -32,7 +33,7 @@ func Open(f *format.Format, path string, opts format.Options) ([]format.Part, er
 	if len(files) > 1 {
 		files = format.FilterByName(files, f.HasSuffix)
 	}
-	return f.Parts(context.Background(), &format.Set{Files: files, Options: opts})
+	return f.Parts(context.Background(), note.Discard, &format.Set{Files: files, Options: opts})
 }
 
 // Read reads all rows of the file or directory at path in format f.
@@ -52,7 +53,7 @@ func ReadAll(parts []format.Part) ([]format.Column, error) {
 		var err error
 		for again := true; again; again = errors.Is(err, format.ErrAgain) {
 			all = table{p.Name, slices.Clone(before.columns), before.rows}
-			err = p.Read(context.Background(), all.add)
+			err = p.Read(context.Background(), note.Discard, all.add)
 		}
 		if err == nil {
 			err = checkDeclared(p, all.columns, all.rows-before.rows)

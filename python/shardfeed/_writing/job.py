@@ -14,7 +14,7 @@ from .block import Block
 from .iterable import NO_END
 from .migrate import warn_of_recomputing
 from .probes import ProbeRecord, restore_state, verify_other_parts, verify_part, warn_if_stateful, warn_unverified
-from .program import BLOCK_ROWS, WriterSession, Overtaken, SubprocessSession
+from .program import BLOCK_ROWS, FilesKept, WriterSession, Overtaken, SubprocessSession
 from .rows import Rows
 from .target import StatusWatcher, is_url
 
@@ -119,10 +119,8 @@ class _Attempt:
                     return status.progress[job["Part"]].rows
                 job = {**job, "Resume": True}
             except BaseException as error:
-                # This text comes from Go's atomicdir.ErrKept.
-                are_files_kept = isinstance(error, OSError) and "the written files are kept" in str(error)
                 has_partial_output = self._has_started and job is not None
-                should_keep_output = self._resume or are_files_kept or is_url(self._path)
+                should_keep_output = self._resume or isinstance(error, FilesKept) or is_url(self._path)
                 if has_partial_output and not should_keep_output:
                     assert job is not None
                     self._discard_part(job)

@@ -23,8 +23,12 @@ class Overtaken(OSError):
     """Raised when a concurrent attempt to write the same part has stored its rows first."""
 
 
+class FilesKept(OSError):
+    """Raised when the written files cannot be moved into place, and are left for the user to copy."""
+
+
 EXCEPTIONS: dict[str, type[Exception]] = {
-    kind.__name__: kind for kind in (Overtaken, FileExistsError, PermissionError, ValueError)
+    kind.__name__: kind for kind in (Overtaken, FilesKept, FileExistsError, PermissionError, ValueError)
 }
 
 

@@ -62,12 +62,14 @@ func (o *options) findSplits(ctx context.Context) (train dataSplit, tests []data
 		return train, nil, nil
 	}
 	err = o.tryOpenWithoutSplit(ctx)
-	// An unreadable column matters only if training needs it, which inspectDataset checks.
-	if err == nil || chosen == "" && strings.Contains(err.Error(), "Options.Columns") {
-		return train, nil, nil
+	if err == nil || fault.IsStorageFailure(err) {
+		return train, nil, err
 	}
 	found, ok := errors.AsType[*storage.SplitError](err)
-	if fault.IsStorageFailure(err) || chosen == "" && (!ok || found.Splits["train"] == "") {
+	if chosen == "" && !ok { // the error may concern a column that training does not need, so inspectDataset decides
+		return train, nil, nil
+	}
+	if chosen == "" && found.Splits["train"] == "" {
 		return train, nil, err
 	}
 	train.split = cmp.Or(chosen, "train")
@@ -240,7 +242,7 @@ type imageSet struct {
 func (o *options) inspectDataset(ctx context.Context, data dataSplit) (s imageSet, err error) {
 	path := data.path
 	table, err := o.input.Open(ctx, path, storage.Options{Split: data.split, Columns: []string{"image", "label"}, Warn: ignoreWarning})
-	if err != nil && strings.Contains(err.Error(), "has no column") {
+	if errors.Is(err, fault.ErrNoColumn) {
 		return s, fmt.Errorf(`%w; train requires columns named "image" and "label": `+
 			"save each split with these names, or use an image directory with one subdirectory per class", err)
 	}

@@ -5,6 +5,7 @@ import (
 	"io/fs"
 
 	"github.com/shardfeed/shardfeed/internal/base/fault"
+	"github.com/shardfeed/shardfeed/internal/files/atomicdir"
 )
 
 // ExceptionName returns the name of the Python exception type to raise for err, or "" for OSError.
@@ -15,6 +16,8 @@ func ExceptionName(err error) string {
 		return "ValueError"
 	case errors.Is(err, ErrOvertaken):
 		return "Overtaken"
+	case errors.Is(err, atomicdir.ErrKept):
+		return "FilesKept"
 	case errors.Is(err, fs.ErrExist):
 		return "FileExistsError"
 	case errors.Is(err, fs.ErrPermission):

@@ -15,6 +15,7 @@ import (
 	"github.com/shardfeed/shardfeed/internal/storage/format"
 	"github.com/shardfeed/shardfeed/internal/storage/format/ipcfile"
 	"github.com/shardfeed/shardfeed/internal/storage/mapped"
+	"github.com/shardfeed/shardfeed/internal/storage/note"
 )
 
 // errNeedsWiderType indicates that a value does not fit the column type used for the rows already written.
@@ -27,12 +28,13 @@ type Decoder struct {
 	Types    []format.Column      // initial column types; Run widens them as needed
 	Wanted   format.Wanted        // columns to store
 	Validate func(*Decoder) error // if not nil, checks the result before it becomes visible to other processes
+	Skipped  func(error)          // if not nil, observes the bad rows that are skipped; see note.Sink
 
 	// The following fields are set by Run.
 	Name       string          // name of the part being decoded
 	FinalTypes []format.Column // final column types
 	Shards     []int           // row count of each output file
-	Warnings   []string        // warnings emitted while reading
+	Warnings   []note.Note     // warnings emitted while reading
 	NewRows    int             // rows decoded since the caller last reset this field
 	NewBytes   int64
 
@@ -64,8 +66,7 @@ func (d *Decoder) Run(ctx context.Context, part format.Part, rows *atomic.Int64)
 			rows.Add(before - rows.Load())
 			widened++
 			if widened == 2 { // infer all types now, instead of restarting for each remaining column
-				quiet, _ := format.CollectWarnings(ctx)
-				all, _, err := InferSchema(quiet, part, nil)
+				all, _, err := InferSchema(ctx, note.Sink{Skipped: d.Skipped}, part, nil)
 				if err != nil {
 					return err
 				}
@@ -96,12 +97,12 @@ func (d *Decoder) decodeOnce(ctx context.Context, part format.Part, rows *atomic
 			d.w.Abort() // does nothing after Close
 		}
 	}()
-	ctx, warnings := format.CollectWarnings(ctx)
+	notes, warnings := note.Sink{Skipped: d.Skipped}.Collect()
 	checkRegular := NewRegularityCheck(part.Unplanned)
 	if err := checkRegular(d.Types); err != nil {
 		return err
 	}
-	err = part.Read(ctx, func(columns []format.Column) error {
+	err = part.Read(ctx, notes, func(columns []format.Column) error {
 		if err := checkRegular(columns); err != nil {
 			return err
 		}

@@ -12,6 +12,7 @@ import (
 	"github.com/shardfeed/shardfeed/internal/files/slashpath"
 	"github.com/shardfeed/shardfeed/internal/storage/format"
 	"github.com/shardfeed/shardfeed/internal/storage/index/manifest"
+	"github.com/shardfeed/shardfeed/internal/storage/note"
 )
 
 // Names of the metadata files in a chunk directory.
@@ -43,11 +44,11 @@ func writeColumns(dir string, types []format.Column) error {
 	return os.WriteFile(slashpath.Join(dir, columnsFile), text, 0o666)
 }
 
-func writeWarnings(dir string, messages []string) error {
-	if len(messages) == 0 {
+func writeWarnings(dir string, notes []note.Note) error {
+	if len(notes) == 0 {
 		return nil
 	}
-	text, err := json.Marshal(messages)
+	text, err := json.Marshal(notes)
 	if err != nil {
 		return err
 	}
@@ -55,14 +56,14 @@ func writeWarnings(dir string, messages []string) error {
 }
 
 // ReadWarnings returns the warnings that were emitted when the chunk in dir was decoded.
-func ReadWarnings(dir string) (messages []string, err error) {
+func ReadWarnings(dir string) (notes []note.Note, err error) {
 	text, err := disk.ReadFile(slashpath.Join(dir, warningsFile))
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil
 	} else if err == nil {
-		err = json.Unmarshal(text, &messages)
+		err = json.Unmarshal(text, &notes)
 	}
-	return messages, err
+	return notes, err
 }
 
 // writeChecksums records the checksums of the files in a finished chunk directory. It reuses the checksums already

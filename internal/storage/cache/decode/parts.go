@@ -8,6 +8,7 @@ import (
 
 	"github.com/shardfeed/shardfeed/internal/base/parallel"
 	"github.com/shardfeed/shardfeed/internal/storage/format"
+	"github.com/shardfeed/shardfeed/internal/storage/note"
 	"github.com/shardfeed/shardfeed/internal/storage/source"
 )
 
@@ -28,9 +29,9 @@ func (s Parts) Concat(onPartDone func(k int)) format.Part {
 			break
 		}
 	}
-	all.Read = func(ctx context.Context, write func([]format.Column) error) error {
+	all.Read = func(ctx context.Context, notes note.Sink, write func([]format.Column) error) error {
 		for k, p := range s {
-			if err := p.Read(ctx, write); err != nil {
+			if err := p.Read(ctx, notes, write); err != nil {
 				return err
 			}
 			onPartDone(k)
@@ -50,25 +51,25 @@ func (s Parts) Join(concurrency int, onPartDone func(k int), onSchemas func(colu
 	if all.Rows >= 0 || len(s) == 1 {
 		return all
 	}
-	all.Read = func(ctx context.Context, write func([]format.Column) error) error {
-		types, err := s.inferMergedSchema(ctx, concurrency, onSchemas)
+	all.Read = func(ctx context.Context, notes note.Sink, write func([]format.Column) error) error {
+		types, err := s.inferMergedSchema(ctx, notes, concurrency, onSchemas)
 		if err != nil || len(types) == 0 { // no rows
 			return err
 		}
 		if err := write(types); err != nil { // write the merged schema first, so that later files cannot change the types
 			return err
 		}
-		return s.WithTypes(types).Concat(onPartDone).Read(ctx, write)
+		return s.WithTypes(types).Concat(onPartDone).Read(ctx, notes, write)
 	}
 	return all
 }
 
 // inferMergedSchema reads every part in full, and returns their merged column types. It passes the schemas of the
 // individual parts to onSchemas.
-func (s Parts) inferMergedSchema(ctx context.Context, concurrency int, onSchemas func([][]format.Column)) (types []format.Column, err error) {
+func (s Parts) inferMergedSchema(ctx context.Context, notes note.Sink, concurrency int, onSchemas func([][]format.Column)) (types []format.Column, err error) {
 	found, errs := make([][]format.Column, len(s)), make([]error, len(s))
 	err = parallel.For(ctx, len(s), concurrency, func(ctx context.Context, i int) error {
-		found[i], _, errs[i] = InferSchema(ctx, s[i], nil)
+		found[i], _, errs[i] = InferSchema(ctx, notes, s[i], nil)
 		return nil
 	})
 	if err != nil {
@@ -115,7 +116,7 @@ func (s Parts) FileOf(ctx context.Context, row int) (string, int) {
 	for _, p := range s[:len(s)-1] {
 		rows := p.Rows
 		if rows < 0 { // rereading is acceptable, because this is needed only for rare errors
-			_, rows, _ = InferSchema(ctx, p, nil)
+			_, rows, _ = InferSchema(ctx, note.Discard, p, nil)
 		}
 		if row < rows {
 			return fileOf(p, row)
@@ -136,11 +137,13 @@ func fileOf(p format.Part, row int) (string, int) {
 // InferSchema reads p in full, and returns its column types and row count. If visit is not nil, it is called with
 // each block and the number of the block's first row. The numbers restart at 0 if the format has to read the part
 // again.
-func InferSchema(ctx context.Context, p format.Part, visit func(columns []format.Column, first int)) (types []format.Column, rows int, err error) {
+func InferSchema(
+	ctx context.Context, notes note.Sink, p format.Part, visit func(columns []format.Column, first int),
+) (types []format.Column, rows int, err error) {
 	for again := true; again; again = errors.Is(err, format.ErrAgain) {
 		types, rows = nil, 0
-		attempt, warnings := format.CollectWarnings(source.WithScanning(ctx))
-		err = p.Read(attempt, func(columns []format.Column) error {
+		attempt, collected := notes.Collect()
+		err = p.Read(source.WithScanning(ctx), attempt, func(columns []format.Column) error {
 			if visit != nil {
 				visit(columns, rows)
 			}
@@ -149,9 +152,7 @@ func InferSchema(ctx context.Context, p format.Part, visit func(columns []format
 			return nil
 		})
 		if err == nil {
-			for _, message := range warnings() {
-				format.Warn(ctx, message)
-			}
+			notes.Add(collected()...)
 		}
 	}
 	return types, rows, err

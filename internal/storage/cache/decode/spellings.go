@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/shardfeed/shardfeed/internal/storage/format"
+	"github.com/shardfeed/shardfeed/internal/storage/note"
 )
 
 // MarkRespelled sets the Fault of the columns in types whose names differ only in case, unless a file has both. Such
@@ -46,12 +47,10 @@ func MarkRespelled(types []format.Column, files iter.Seq2[string, []format.Colum
 	}
 }
 
-const respelledPhrase = "differ only in case, so each would be null in the other's rows"
-
 // RespelledError returns the error for a column that is called name in file, but otherName in otherFile.
 func RespelledError(name, file, otherName, otherFile string) error {
 	return fmt.Errorf("column %q of %s and column %q of %s %s; give the column the same name in all files, "+
-		"or list only the other columns in Options.Columns", name, file, otherName, otherFile, respelledPhrase)
+		"or list only the other columns in Options.Columns", name, file, otherName, otherFile, note.RespelledPhrase)
 }
 
 // withoutRespelledFaults returns a copy of types without the faults that MarkRespelled has set. A format distrusts the
@@ -59,7 +58,7 @@ func RespelledError(name, file, otherName, otherFile string) error {
 func withoutRespelledFaults(types []format.Column) []format.Column {
 	types = slices.Clone(types)
 	for i := range types {
-		if strings.Contains(types[i].Fault, respelledPhrase) {
+		if note.IsRespelledFault(types[i].Fault) {
 			types[i].Fault = ""
 		}
 	}

@@ -9,6 +9,7 @@ import (
 	"github.com/shardfeed/shardfeed/internal/base/lazy"
 	"github.com/shardfeed/shardfeed/internal/storage/format"
 	"github.com/shardfeed/shardfeed/internal/storage/format/ipcfile"
+	"github.com/shardfeed/shardfeed/internal/storage/note"
 )
 
 // Schemas compares the schemas of files, in order to detect files that belong to different tables. An example is a
@@ -107,7 +108,7 @@ func schemaOf(file string, columns []format.Column) fileSchema {
 // Compare returns a doubt if two files belong to different tables. Otherwise it returns a warning if their columns may
 // also be two versions of one schema, or "" if all files belong together. Every file except the widest must be related
 // to a wider file. Two files with no common columns are therefore accepted if a third file has the columns of both.
-func (s *Schemas) Compare() (doubt *format.Doubt, warning string) {
+func (s *Schemas) Compare() (doubt *note.Doubt, warning string) {
 	if len(s.files) < 2 {
 		return nil, ""
 	}
@@ -125,7 +126,7 @@ func (s *Schemas) Compare() (doubt *format.Doubt, warning string) {
 			if part, other := pair[0], pair[1]; part.lacksHeaderOf(other) {
 				cause := fmt.Sprintf("%s seems to be a part that lacks the header row of %s, because its columns are %.40q instead of %.40q",
 					part.file, other.file, part.columnsNotIn(other, 10), other.columnsNotIn(part, 10))
-				return &format.Doubt{Cause: cause, Advice: "add that header to every part, or open the files separately if they are different tables"}, ""
+				return &note.Doubt{Cause: cause, Advice: "add that header to every part, or open the files separately if they are different tables"}, ""
 			}
 		}
 		cause := fmt.Sprintf("%s and %s seem to belong to different tables: columns %q appear only in the first file, "+
@@ -133,7 +134,7 @@ func (s *Schemas) Compare() (doubt *format.Doubt, warning string) {
 			wide.file, narrow.file, wide.columnsNotIn(narrow, 10), narrow.columnsNotIn(wide, 10))
 		const advice = "open only the directory or files of a single table"
 		if !slices.ContainsFunc(widestFirst[:i], narrow.mayBeOtherVersion) {
-			return &format.Doubt{Cause: cause, Advice: advice}, ""
+			return &note.Doubt{Cause: cause, Advice: advice}, ""
 		}
 		warning = cmp.Or(warning, cause+"; "+advice)
 	}

@@ -14,6 +14,7 @@ import (
 	"github.com/shardfeed/shardfeed/internal/storage/format/csv"
 	"github.com/shardfeed/shardfeed/internal/storage/index"
 	"github.com/shardfeed/shardfeed/internal/storage/index/scanlog"
+	"github.com/shardfeed/shardfeed/internal/storage/note"
 	"github.com/shardfeed/shardfeed/internal/storage/source"
 	"github.com/shardfeed/shardfeed/internal/storage/source/progress"
 )
@@ -26,23 +27,21 @@ type indexer struct {
 
 	mu sync.Mutex
 	// warnings collects the warnings emitted while decoding rows. The index stores only those selected by
-	// format.NeededAtOpen, because the rest are emitted again when the rows are read.
-	warnings []string
+	// note.NeededAtOpen, because the rest are emitted again when the rows are read.
+	warnings []note.Note
 }
 
 // captureWarnings wraps p so that warnings emitted while reading it are appended to x.warnings. Only the warnings
-// selected by format.NeededAtOpen are also forwarded to the caller's context.
+// selected by note.NeededAtOpen are also forwarded to the caller's sink.
 func (x *indexer) captureWarnings(p format.Part) format.Part {
 	read, typed := p.Read, p.Typed
-	p.Read = func(ctx context.Context, write func([]format.Column) error) error {
-		reading, warnings := format.CollectWarnings(ctx)
-		err := read(reading, write)
+	p.Read = func(ctx context.Context, notes note.Sink, write func([]format.Column) error) error {
+		reading, warnings := notes.Collect()
+		err := read(ctx, reading, write)
 		if err != nil {
 			return err
 		}
-		for _, message := range format.NeededAtOpen(warnings()) {
-			format.Warn(ctx, message)
-		}
+		notes.Add(note.NeededAtOpen(warnings())...)
 		x.mu.Lock()
 		defer x.mu.Unlock()
 		x.warnings = append(x.warnings, warnings()...)
@@ -97,14 +96,14 @@ func (x *indexer) build(ctx context.Context) (*index.Index, error) {
 	if err == nil && !source.IsRemote(all.Files.Base) {
 		err = x.addChecksums(ctx, files, &all.Files, sum(flat.View.Shards))
 	}
-	slices.Sort(x.warnings)
-	warn := cache.LimitWarnings(o.Warn)
-	warn(x.warnings)
+	slices.SortFunc(x.warnings, note.Compare)
+	notes := note.Limit(o.Notes)
+	notes.Add(x.warnings...)
 	all.Files.NumSiblings = len(sidecars)
 	if err != nil || x.share.Parts > 1 {
 		return nil, err
 	}
-	warn(all.Warnings)
+	notes.Add(all.Warnings...)
 	return all, nil
 }
 

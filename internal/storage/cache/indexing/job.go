@@ -189,8 +189,8 @@ func (j *Job) allPublished(ctx context.Context) (bool, error) {
 		}
 		for name := range shares {
 			if strings.HasPrefix(name, j.logName(part, "")) {
-				j.Options.Warn(fmt.Sprintf("%s: index part %d/%d was built with different files or options than part %d; "+
-					"use the same files and options for all parts, and run the outdated part again", j.Out, part, j.Parts, j.Part))
+				j.Options.Notes.Warnf("%s: index part %d/%d was built with different files or options than part %d; "+
+					"use the same files and options for all parts, and run the outdated part again", j.Out, part, j.Parts, j.Part)
 				break
 			}
 		}

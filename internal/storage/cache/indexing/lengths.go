@@ -16,6 +16,7 @@ import (
 	"github.com/shardfeed/shardfeed/internal/storage/format"
 	"github.com/shardfeed/shardfeed/internal/storage/format/ipcfile"
 	"github.com/shardfeed/shardfeed/internal/storage/index/scanlog"
+	"github.com/shardfeed/shardfeed/internal/storage/note"
 	"github.com/shardfeed/shardfeed/internal/storage/source/progress"
 )
 
@@ -96,8 +97,7 @@ func (x *indexer) measureAll(ctx context.Context, found *cache.ScanResult, colum
 		}
 	}
 	var done, rows atomic.Int64
-	quiet := format.WithWarn(ctx, func(string) {}) // these warnings are emitted when the dataset is read
-	err = parallel.For(quiet, len(missing), workers, func(ctx context.Context, i int) error {
+	err = parallel.For(ctx, len(missing), workers, func(ctx context.Context, i int) error {
 		k := missing[i]
 		part, err := parts[k].Open(ctx)
 		for again := err == nil; again; again = errors.Is(err, format.ErrAgain) {
@@ -124,7 +124,8 @@ func measure(ctx context.Context, part format.Part, names []string, rowsPerShard
 	for i := range counts {
 		counts[i] = map[int]int{}
 	}
-	err = part.Read(ctx, func(columns []format.Column) error {
+	notes := note.Discard // the warnings are emitted when the dataset is read
+	err = part.Read(ctx, notes, func(columns []format.Column) error {
 		chosen := make([]format.Column, len(names)) // a missing column is treated as all nulls
 		for _, c := range columns {
 			if i := slices.Index(names, c.Name); i >= 0 {

@@ -7,6 +7,7 @@ import (
 
 	"github.com/shardfeed/shardfeed/internal/base/parallel"
 	"github.com/shardfeed/shardfeed/internal/storage/format"
+	"github.com/shardfeed/shardfeed/internal/storage/note"
 	"github.com/shardfeed/shardfeed/internal/storage/source"
 )
 
@@ -16,13 +17,13 @@ import (
 
 // CompareSizes warns about each of files whose size differs from the result of expected, unless that is 0. metadata
 // names the source of the expected sizes. It reports whether all sizes match.
-func CompareSizes(ctx context.Context, files []source.File, metadata string, expected func(source.File) int64) bool {
+func CompareSizes(ctx context.Context, notes note.Sink, files []source.File, metadata string, expected func(source.File) int64) bool {
 	suspects := source.Filter(files, func(f *source.File) bool { return expected(*f) != 0 && expected(*f) != f.Size })
 	allMatch := true
 	for i, size := range decodedSizes(ctx, suspects) {
 		f := suspects[i]
 		if size == f.Size || uint32(size) != uint32(expected(f)) {
-			format.CompareSize(ctx, f.Name, f.Size, metadata, expected(f))
+			format.CompareSize(notes, f.Name, f.Size, metadata, expected(f))
 			allMatch = false
 		}
 	}

@@ -9,7 +9,7 @@ import (
 	"slices"
 
 	"github.com/shardfeed/shardfeed/internal/storage/discover/filelist"
-	"github.com/shardfeed/shardfeed/internal/storage/format"
+	"github.com/shardfeed/shardfeed/internal/storage/note"
 	"github.com/shardfeed/shardfeed/internal/storage/source"
 )
 
@@ -92,12 +92,12 @@ func (t *Table) dataAmong(selected []source.File) []source.File {
 
 // Doubt returns the reason why the selected files of t may not contain the table's current rows, or nil if they do.
 // selected must be sorted by name.
-func (t *Table) Doubt(ctx context.Context, selected []source.File) *format.Doubt {
+func (t *Table) Doubt(ctx context.Context, notes note.Sink, selected []source.File) *note.Doubt {
 	if selected = t.dataAmong(selected); len(selected) == 0 {
 		return nil
 	}
 	if t.logErr != nil {
-		return &format.Doubt{
+		return &note.Doubt{
 			Cause:  fmt.Sprintf("%s: cannot tell which files of this %s are current: %v", t.Path(), t.kind.name, t.logErr),
 			Advice: "make the log complete and readable, or " + t.kind.advice,
 		}
@@ -105,8 +105,8 @@ func (t *Table) Doubt(ctx context.Context, selected []source.File) *format.Doubt
 	if t.kind.check == nil {
 		return nil
 	}
-	if err := t.kind.check(ctx, t, selected); err != nil {
-		return &format.Doubt{
+	if err := t.kind.check(ctx, notes, t, selected); err != nil {
+		return &note.Doubt{
 			Cause:  fmt.Sprintf("%s: reading this %s as plain Parquet files may return wrong rows: %v", t.Path(), t.kind.name, err),
 			Advice: t.kind.advice,
 		}

@@ -21,6 +21,7 @@ import (
 	"github.com/shardfeed/shardfeed/internal/storage/discover/filelist"
 	"github.com/shardfeed/shardfeed/internal/storage/format"
 	"github.com/shardfeed/shardfeed/internal/storage/format/all"
+	"github.com/shardfeed/shardfeed/internal/storage/note"
 	"github.com/shardfeed/shardfeed/internal/storage/source"
 )
 
@@ -115,7 +116,7 @@ func replayDeltaLog(ctx context.Context, log []source.File) (state deltaState, e
 }
 
 // checkDelta verifies that the selected files, which are live, use neither deletion vectors nor column mapping.
-func checkDelta(ctx context.Context, t *Table, selected []source.File) error {
+func checkDelta(ctx context.Context, notes note.Sink, t *Table, selected []source.File) error {
 	if t.delta.hasColumnMapping {
 		return errors.New("the Delta table uses column mapping, which is not supported")
 	}
@@ -124,8 +125,8 @@ func checkDelta(ctx context.Context, t *Table, selected []source.File) error {
 			return fmt.Errorf("file %s has a deletion vector, which is not supported", t.relPath(f))
 		}
 	}
-	filelist.CompareSizes(ctx, selected, t.dir+t.kind.logDir, func(f source.File) int64 { return max(t.delta.files[t.relPath(f)].Size, 0) })
-	t.warnUnsupportedPartitionTypes(ctx, resolveNames(t.workDir, selected))
+	filelist.CompareSizes(ctx, notes, selected, t.dir+t.kind.logDir, func(f source.File) int64 { return max(t.delta.files[t.relPath(f)].Size, 0) })
+	t.warnUnsupportedPartitionTypes(notes, resolveNames(t.workDir, selected))
 	return nil
 }
 
@@ -202,7 +203,7 @@ func (s *deltaState) applyCommit(text []byte) error {
 // checkpointActions converts the Parquet checkpoint f to equivalent JSON actions, in the format of a Delta commit
 // file. For a remote file, the result is cached for offline use.
 func checkpointActions(ctx context.Context, f source.File) ([]byte, error) {
-	ctx, _ = format.CollectWarnings(ctx) // suppress warnings, which would be about the log rather than the data
+	notes := note.Discard // warnings would be about the log rather than the data
 	key := f
 	key.Name += "#actions and schema, without sidecars"
 	return source.Head(ctx, key, func() ([]byte, error) {
@@ -211,9 +212,9 @@ func checkpointActions(ctx context.Context, f source.File) ([]byte, error) {
 			return nil, err
 		}
 		var text bytes.Buffer
-		parts, err := kind.Open(ctx, &format.Set{Files: files})
+		parts, err := kind.Open(ctx, notes, &format.Set{Files: files})
 		for i := 0; i < len(parts) && err == nil; i++ {
-			err = parts[i].Read(ctx, func(columns []format.Column) error { return writeActions(json.NewEncoder(&text), columns) })
+			err = parts[i].Read(ctx, notes, func(columns []format.Column) error { return writeActions(json.NewEncoder(&text), columns) })
 		}
 		return text.Bytes(), err
 	})

@@ -8,6 +8,7 @@ import (
 	"slices"
 
 	"github.com/shardfeed/shardfeed/internal/base/lazy"
+	"github.com/shardfeed/shardfeed/internal/storage/note"
 	"github.com/shardfeed/shardfeed/internal/storage/source"
 )
 
@@ -36,7 +37,7 @@ type tableFormat struct {
 	// Table.missing.
 	filter func(context.Context, *Table) (outdated []string, err error)
 	// check, if not nil, returns an error unless the selected files contain only live rows, with the current columns.
-	check func(ctx context.Context, t *Table, selected []source.File) error
+	check func(ctx context.Context, notes note.Sink, t *Table, selected []source.File) error
 	// priority orders the logs of one directory, lowest first. Converting a table leaves its former log behind.
 	priority int
 }
@@ -106,7 +107,7 @@ func tableFormats() []*tableFormat {
 			dataName:    uuidName,
 			onlyParquet: true,
 			priority:    1,
-			check: func(context.Context, *Table, []source.File) error {
+			check: func(context.Context, note.Sink, *Table, []source.File) error {
 				return errors.New("its files may contain deleted or overwritten rows, and reading its manifests is not supported")
 			},
 		},

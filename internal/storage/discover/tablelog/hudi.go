@@ -5,6 +5,7 @@ import (
 	"fmt"
 
 	"github.com/shardfeed/shardfeed/internal/base/lazy"
+	"github.com/shardfeed/shardfeed/internal/storage/note"
 	"github.com/shardfeed/shardfeed/internal/storage/source"
 )
 
@@ -15,7 +16,7 @@ var (
 
 // checkHudi verifies that each selected file comes from a completed commit and is the only version in its Hudi file
 // group. Hudi archives only completed commits, so a file that is older than the active timeline counts.
-func checkHudi(_ context.Context, t *Table, selected []source.File) error {
+func checkHudi(_ context.Context, _ note.Sink, t *Table, selected []source.File) error {
 	committed, groups := map[string]bool{}, map[string]bool{}
 	oldest := ""
 	for _, f := range t.log {

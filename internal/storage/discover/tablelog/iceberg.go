@@ -15,6 +15,7 @@ import (
 	"github.com/shardfeed/shardfeed/internal/base/lazy"
 	"github.com/shardfeed/shardfeed/internal/storage/discover/filelist"
 	"github.com/shardfeed/shardfeed/internal/storage/index/manifest"
+	"github.com/shardfeed/shardfeed/internal/storage/note"
 	"github.com/shardfeed/shardfeed/internal/storage/source"
 )
 
@@ -73,7 +74,7 @@ func (t icebergTable) writtenSchemas() []tableSchema {
 
 // checkIceberg verifies that the number and total size of t's data files match the current Iceberg snapshot, and that
 // the snapshot has no delete files or renamed columns.
-func checkIceberg(ctx context.Context, t *Table, _ []source.File) error {
+func checkIceberg(ctx context.Context, _ note.Sink, t *Table, _ []source.File) error {
 	f, _ := newestMetadata(t.log)
 	text, err := filelist.ReadSmall(ctx, f)
 	if err != nil {

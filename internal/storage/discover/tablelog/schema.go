@@ -1,13 +1,13 @@
 package tablelog
 
 import (
-	"context"
 	"encoding/json"
 	"fmt"
 	"maps"
 	"slices"
 
 	"github.com/shardfeed/shardfeed/internal/storage/format"
+	"github.com/shardfeed/shardfeed/internal/storage/note"
 	"github.com/shardfeed/shardfeed/internal/storage/source"
 )
 
@@ -93,7 +93,7 @@ func (t *Table) AddPartitionTypes(types map[string]string, selected []source.Fil
 }
 
 // warnUnsupportedPartitionTypes warns if a partition column of a Delta table has a type, such as date, that it cannot be read as.
-func (t *Table) warnUnsupportedPartitionTypes(ctx context.Context, files []source.File) {
+func (t *Table) warnUnsupportedPartitionTypes(notes note.Sink, files []source.File) {
 	texts := format.TextPartitions(files)
 	for _, field := range t.deltaFields() {
 		isText, isPartition := texts[field.Name]
@@ -102,8 +102,8 @@ func (t *Table) warnUnsupportedPartitionTypes(ctx context.Context, files []sourc
 			readAs = "text"
 		}
 		if declared := fmt.Sprint(field.Type); isPartition && partitionTypeNames[declared] == "" {
-			format.Warn(ctx, fmt.Sprintf("%s: the rows differ from the schema of this %s: partition column %q has type %q, but is read as %s; "+
-				"to apply the schema, %s", t.Path(), t.kind.name, field.Name, declared, readAs, t.kind.advice))
+			notes.Warnf("%s: the rows differ from the schema of this %s: partition column %q has type %q, but is read as %s; "+
+				"to apply the schema, %s", t.Path(), t.kind.name, field.Name, declared, readAs, t.kind.advice)
 		}
 	}
 }

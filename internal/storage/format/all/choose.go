@@ -10,10 +10,12 @@ import (
 	"strings"
 
 	"github.com/shardfeed/shardfeed/internal/files/splitname"
+	"github.com/shardfeed/shardfeed/internal/rows/correction"
 	"github.com/shardfeed/shardfeed/internal/storage/format"
 	"github.com/shardfeed/shardfeed/internal/storage/format/array"
 	"github.com/shardfeed/shardfeed/internal/storage/format/folder"
 	"github.com/shardfeed/shardfeed/internal/storage/format/text"
+	"github.com/shardfeed/shardfeed/internal/storage/note"
 	"github.com/shardfeed/shardfeed/internal/storage/source"
 )
 
@@ -23,7 +25,7 @@ import (
 //
 // If opts.TokenType is set, files of unknown format are treated as token files. Headerless .npy files are treated as
 // token files even without that option, but opening them then fails.
-func Choose(ctx context.Context, files []source.File, opts format.Options) (*format.Format, []source.File, error) {
+func Choose(ctx context.Context, notes note.Sink, files []source.File, opts format.Options) (*format.Format, []source.File, error) {
 	if len(files) > 0 && files[0].IsMember() {
 		if f, read := folder.DetectInArchive(files); f != nil {
 			return f, read, nil
@@ -31,9 +33,9 @@ func Choose(ctx context.Context, files []source.File, opts format.Options) (*for
 		return nil, nil, ErrUnknown
 	}
 	if opts.Format != "" {
-		return chooseExplicit(ctx, files, opts)
+		return chooseExplicit(ctx, notes, files, opts)
 	}
-	if f, read := chooseBesideSubmissions(ctx, files, opts); f != nil {
+	if f, read := chooseBesideSubmissions(ctx, notes, files, opts); f != nil {
 		return f, read, nil
 	}
 	f, read, err := choose(ctx, files, opts)
@@ -60,14 +62,14 @@ func IsSubmission(name string) bool {
 
 // chooseBesideSubmissions is like Choose for a competition whose data has another format than its submissions. Otherwise it
 // returns nil. A file such as forum_submission.csv may be data, so the files must also show that they are a competition's.
-func chooseBesideSubmissions(ctx context.Context, files []source.File, opts format.Options) (*format.Format, []source.File) {
+func chooseBesideSubmissions(ctx context.Context, notes note.Sink, files []source.File, opts format.Options) (*format.Format, []source.File) {
 	i := slices.IndexFunc(files, func(file source.File) bool {
 		return strings.Contains(file.Name, "ubmission") && IsSubmission(file.Name)
 	})
 	if i < 0 || format.IsMediaFile(files[i].Name) {
 		return nil, nil
 	}
-	f, read, err := Choose(ctx, format.FilterByName(files, func(name string) bool { return format.IsMediaFile(name) || !IsSubmission(name) }), opts)
+	f, read, err := Choose(ctx, notes, format.FilterByName(files, func(name string) bool { return format.IsMediaFile(name) || !IsSubmission(name) }), opts)
 	if err != nil || f.HasSuffix(files[i].Name) { // the caller reports the error
 		return nil, nil
 	}
@@ -75,7 +77,7 @@ func chooseBesideSubmissions(ctx context.Context, files []source.File, opts form
 	if !isTemplate && !slices.ContainsFunc(read, func(file source.File) bool { return splitname.HasAny(file.Below()) }) {
 		return nil, nil
 	} else if slices.Contains(Fallbacks(), f) {
-		format.NoteCorrectionAfterV13(ctx, "a sample submission is no longer read instead of the data")
+		notes.Correct(correction.SampleSubmission)
 	}
 	return f, read
 }

@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/shardfeed/shardfeed/internal/storage/format"
+	"github.com/shardfeed/shardfeed/internal/storage/note"
 	"github.com/shardfeed/shardfeed/internal/storagetest/parttest"
 )
 
@@ -58,7 +59,7 @@ func TestCorpus(t *testing.T) {
 					_, err = parttest.ReadAll(parts)
 				}
 				for i := 0; err == nil && i < len(parts); i++ {
-					err = parts[i].Read(t.Context(), firstColumnError)
+					err = parts[i].Read(t.Context(), note.Discard, firstColumnError)
 				}
 				if (err == nil) != (want == "") || err != nil && !strings.Contains(err.Error(), want) {
 					t.Errorf("%s: the error is %v, want %q", name, err, want)

@@ -14,6 +14,7 @@ import (
 	"github.com/shardfeed/shardfeed/internal/storage/format/csv"
 	"github.com/shardfeed/shardfeed/internal/storage/format/json"
 	"github.com/shardfeed/shardfeed/internal/storage/format/text"
+	"github.com/shardfeed/shardfeed/internal/storage/note"
 	"github.com/shardfeed/shardfeed/internal/storage/source"
 )
 
@@ -35,13 +36,13 @@ func Explicit(name string) (*format.Format, error) {
 
 // chooseExplicit implements Choose if opts.Format is set. Files that the path names or matches are read regardless
 // of their extensions. Files that were found in a directory are selected by dataInDirectories.
-func chooseExplicit(ctx context.Context, files []source.File, opts format.Options) (*format.Format, []source.File, error) {
+func chooseExplicit(ctx context.Context, notes note.Sink, files []source.File, opts format.Options) (*format.Format, []source.File, error) {
 	f, err := Explicit(opts.Format)
 	if err != nil {
 		return nil, nil, err
 	}
 	isNamed := func(file *source.File) bool { return file.Root == file.Name }
-	data, err := dataInDirectories(ctx, source.Filter(files, func(file *source.File) bool { return !isNamed(file) }))
+	data, err := dataInDirectories(ctx, notes, source.Filter(files, func(file *source.File) bool { return !isNamed(file) }))
 	if err != nil {
 		return nil, nil, err
 	}
@@ -67,11 +68,11 @@ func chooseExplicit(ctx context.Context, files []source.File, opts format.Option
 
 // dataInDirectories returns the files that would provide the rows without Options.Format. If their format is unknown,
 // it returns all files except for documentation and the like, and requires them to have the same extension.
-func dataInDirectories(ctx context.Context, files []source.File) ([]source.File, error) {
+func dataInDirectories(ctx context.Context, notes note.Sink, files []source.File) ([]source.File, error) {
 	if len(files) == 0 {
 		return nil, nil
 	}
-	detected, data, err := Choose(ctx, files, format.Options{})
+	detected, data, err := Choose(ctx, notes, files, format.Options{})
 	if err == nil {
 		return detected.RowFiles(data), nil
 	}

@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/shardfeed/shardfeed/internal/storage/format"
+	"github.com/shardfeed/shardfeed/internal/storage/note"
 	"github.com/shardfeed/shardfeed/internal/storage/source"
 )
 
@@ -87,5 +88,5 @@ func detectAndOpen(path string, opts format.Options) ([]format.Part, error) {
 	if err != nil {
 		return nil, err
 	}
-	return f.Open(context.Background(), &format.Set{Files: files, Options: opts})
+	return f.Open(context.Background(), note.Discard, &format.Set{Files: files, Options: opts})
 }

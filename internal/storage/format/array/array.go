@@ -29,6 +29,7 @@ import (
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/storage/format"
 	"github.com/shardfeed/shardfeed/internal/storage/format/ipcfile"
+	"github.com/shardfeed/shardfeed/internal/storage/note"
 )
 
 // Version is the format.Format.Version of this package's formats.
@@ -116,7 +117,7 @@ func newPart(arrays []array) (format.Part, error) {
 		p.Skipped += int64(a.rows) * int64(a.RowBytes()-a.bytesToReadPerRow())
 		p.Columns = append(p.Columns, a.columns()...)
 	}
-	p.Read = func(ctx context.Context, write func([]format.Column) error) (err error) {
+	p.Read = func(ctx context.Context, _ note.Sink, write func([]format.Column) error) (err error) {
 		columns, readers := slices.Clone(p.Columns), make([]io.Reader, len(arrays))
 		bytes := 0
 		for i, a := range arrays {

@@ -11,6 +11,7 @@ import (
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/storage/format"
+	"github.com/shardfeed/shardfeed/internal/storage/note"
 	"github.com/shardfeed/shardfeed/internal/storage/source"
 )
 
@@ -62,7 +63,7 @@ func labelCompanions(images string) (names []string) {
 	return names
 }
 
-func openIDX(ctx context.Context, set *format.Set) (parts []format.Part, err error) {
+func openIDX(ctx context.Context, _ note.Sink, set *format.Set) (parts []format.Part, err error) {
 	isLabelFile := labelFileNames(set.Files)
 	for _, file := range set.Files {
 		if isLabelFile[format.TrimCompression(file.Name)] {

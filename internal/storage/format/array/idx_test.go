@@ -13,6 +13,7 @@ import (
 
 	"github.com/shardfeed/shardfeed/internal/files/slashpath"
 	"github.com/shardfeed/shardfeed/internal/storage/format"
+	"github.com/shardfeed/shardfeed/internal/storage/note"
 	"github.com/shardfeed/shardfeed/internal/storage/source"
 	"github.com/shardfeed/shardfeed/internal/storagetest/parttest"
 	_ "github.com/shardfeed/shardfeed/internal/testsupport/testenv"
@@ -104,7 +105,7 @@ func readIDX(name string) error {
 	if err != nil {
 		return err
 	}
-	parts, err := IDX.Open(context.Background(), &format.Set{Files: files})
+	parts, err := IDX.Open(context.Background(), note.Discard, &format.Set{Files: files})
 	if err != nil {
 		return err
 	}

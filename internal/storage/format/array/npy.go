@@ -15,6 +15,7 @@ import (
 	"github.com/shardfeed/shardfeed/internal/base/parallel"
 	"github.com/shardfeed/shardfeed/internal/files/inflight"
 	"github.com/shardfeed/shardfeed/internal/storage/format"
+	"github.com/shardfeed/shardfeed/internal/storage/note"
 	"github.com/shardfeed/shardfeed/internal/storage/source"
 )
 
@@ -48,7 +49,7 @@ func parseNPYName(file string) (key, column string) {
 	return dir, name
 }
 
-func openNPY(ctx context.Context, set *format.Set) (parts []format.Part, err error) {
+func openNPY(ctx context.Context, notes note.Sink, set *format.Set) (parts []format.Part, err error) {
 	arrays, keys := make([]array, len(set.Files)), make([]string, len(set.Files))
 	err = inflight.FromContext(ctx).For(ctx, len(set.Files), parallel.Requests, func(ctx context.Context, i int) (err error) {
 		f := &format.File{File: set.Files[i]}
@@ -66,18 +67,18 @@ func openNPY(ctx context.Context, set *format.Set) (parts []format.Part, err err
 	wantsTokens := set.Tokens != 0 || set.Documents
 	mayBeTokens := set.Shared == nil || set.Shared.Tokens
 	if wantsTokens && mayBeTokens {
-		if files := asTokenFiles(ctx, set, arrays, keys); files != nil {
+		if files := asTokenFiles(notes, set, arrays, keys); files != nil {
 			for _, f := range files {
 				if err := f.checkSizeAgainstHeader(ctx); err != nil {
 					return nil, err
 				}
 			}
-			return tokenParts(ctx, set, files)
+			return tokenParts(ctx, notes, set, files)
 		}
 	}
 	if names := set.TokenOptions(); names != "" {
-		format.Warn(ctx, fmt.Sprintf("ignoring %s: .npy files are read as tokens only if Options.Tokens is set and all "+
-			"arrays are one-dimensional with the same integer type", names))
+		notes.Warnf("ignoring %s: .npy files are read as tokens only if Options.Tokens is set and all "+
+			"arrays are one-dimensional with the same integer type", names)
 	}
 	columns := map[string][]array{}
 	for i, key := range keys {
@@ -88,7 +89,7 @@ func openNPY(ctx context.Context, set *format.Set) (parts []format.Part, err err
 		if columns[key] == nil { // this group was already handled
 			continue
 		}
-		groupParts, err := npyParts(ctx, set, columns[key])
+		groupParts, err := npyParts(notes, set, columns[key])
 		if err != nil {
 			return nil, err
 		}
@@ -119,7 +120,7 @@ func haveCommonColumn(a, b format.Part) bool {
 // npyParts returns the parts that read the given arrays as columns of one table. An array that is unsupported, or
 // whose row count differs from the largest array's, becomes a column that fails only when it is used, so that the
 // other arrays stay readable.
-func npyParts(ctx context.Context, set *format.Set, arrays []array) ([]format.Part, error) {
+func npyParts(notes note.Sink, set *format.Set, arrays []array) ([]format.Part, error) {
 	var read []array
 	var faulty []format.Column
 	addFaulty := func(a array, column, why string) {
@@ -131,7 +132,7 @@ func npyParts(ctx context.Context, set *format.Set, arrays []array) ([]format.Pa
 	for _, a := range arrays {
 		switch {
 		case a.unsupportedReason == scalarReason && largest.unsupportedReason == "":
-			format.Warn(ctx, fmt.Sprintf("skipping %s: %s", a.file, a.unsupportedReason))
+			notes.Warnf("skipping %s: %s", a.file, a.unsupportedReason)
 		case a.unsupportedReason != "":
 			addFaulty(a, a.Name, a.unsupportedReason)
 		case a.rows != largest.rows:

@@ -13,6 +13,7 @@ import (
 	"strings"
 
 	"github.com/shardfeed/shardfeed/internal/storage/format"
+	"github.com/shardfeed/shardfeed/internal/storage/note"
 	"github.com/shardfeed/shardfeed/internal/storage/source"
 )
 
@@ -58,8 +59,8 @@ var NPZ = &format.Format{
 	Flat:         format.Always,
 }
 
-func openAllNPZ(ctx context.Context, set *format.Set) ([]format.Part, error) {
-	return format.EachFile(openNPZ)(ctx, set)
+func openAllNPZ(ctx context.Context, notes note.Sink, set *format.Set) ([]format.Part, error) {
+	return format.EachFile(openNPZ)(ctx, notes, set)
 }
 
 // isWorkbook reports whether z, the named zip archive, is a spreadsheet workbook.
@@ -68,7 +69,7 @@ func isWorkbook(name string, z format.Zip) bool {
 	return format.HasWorkbookSuffix(name) || slices.ContainsFunc(z.File, isExcelEntry)
 }
 
-func openNPZ(ctx context.Context, in *format.File, set *format.Set) ([]format.Part, error) {
+func openNPZ(ctx context.Context, notes note.Sink, in *format.File, set *format.Set) ([]format.Part, error) {
 	z, err := in.OpenZip(ctx)
 	if err != nil {
 		return nil, err
@@ -107,7 +108,7 @@ func openNPZ(ctx context.Context, in *format.File, set *format.Set) ([]format.Pa
 		return nil, in.Err(errors.New("the archive contains no arrays"))
 	}
 	if set.ArraySplits != nil {
-		return splitParts(ctx, in, &format.Set{Options: set.Options}, columns)
+		return splitParts(notes, in, &format.Set{Options: set.Options}, columns)
 	}
-	return npyParts(ctx, &format.Set{Options: set.Options}, columns)
+	return npyParts(notes, &format.Set{Options: set.Options}, columns)
 }

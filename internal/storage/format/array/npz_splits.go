@@ -11,6 +11,7 @@ import (
 	"github.com/shardfeed/shardfeed/internal/base/fault"
 	"github.com/shardfeed/shardfeed/internal/files/splitname"
 	"github.com/shardfeed/shardfeed/internal/storage/format"
+	"github.com/shardfeed/shardfeed/internal/storage/note"
 )
 
 // nonSampleWords lists words in the names of arrays that are about splits, but do not contain their samples. For example,
@@ -82,14 +83,14 @@ func SplitKeywords(names []string) map[string]splitname.Slot {
 
 // splitParts returns the parts that read the splits in set.ArraySplits from the arrays of the .npz file in. Several splits
 // are concatenated, so their columns are named without the keyword.
-func splitParts(ctx context.Context, in *format.File, set *format.Set, arrays []array) (parts []format.Part, err error) {
+func splitParts(notes note.Sink, in *format.File, set *format.Set, arrays []array) (parts []format.Part, err error) {
 	var names []string
 	for _, a := range arrays {
 		names = append(names, a.Name)
 	}
 	keywords := SplitKeywords(names)
 	if others := slices.DeleteFunc(names, func(name string) bool { return keywords[name].Keyword != "" }); len(others) > 0 {
-		format.Warn(ctx, fmt.Sprintf("%s: the arrays %q belong to no split, and are not read", in.Name, others))
+		notes.Warnf("%s: the arrays %q belong to no split, and are not read", in.Name, others)
 	}
 	for _, split := range set.ArraySplits {
 		var selected []array
@@ -106,7 +107,7 @@ func splitParts(ctx context.Context, in *format.File, set *format.Set, arrays []
 		if selected == nil {
 			return nil, in.Err(fault.Optionf("the file has no arrays of the split %q; open it separately from the other files", split))
 		}
-		next, err := npyParts(ctx, set, selected)
+		next, err := npyParts(notes, set, selected)
 		if err != nil {
 			return nil, err
 		}

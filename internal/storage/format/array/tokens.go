@@ -18,6 +18,7 @@ import (
 	"github.com/shardfeed/shardfeed/internal/files/inflight"
 	"github.com/shardfeed/shardfeed/internal/storage/format"
 	"github.com/shardfeed/shardfeed/internal/storage/format/ipcfile"
+	"github.com/shardfeed/shardfeed/internal/storage/note"
 )
 
 // Tokens is the format of files that contain a flat sequence of token IDs:
@@ -75,22 +76,22 @@ type tokenFile struct {
 	hasLLMCHeader bool // whether the file starts with an llm.c header
 }
 
-func openTokens(ctx context.Context, set *format.Set) ([]format.Part, error) {
+func openTokens(ctx context.Context, notes note.Sink, set *format.Set) ([]format.Part, error) {
 	files := make([]*tokenFile, len(set.Files))
 	err := inflight.FromContext(ctx).For(ctx, len(files), parallel.Requests, func(ctx context.Context, i int) error {
 		files[i] = &tokenFile{File: &format.File{File: set.Files[i]}, needsByteSwap: format.BigEndian}
-		return files[i].readMetadata(ctx, set.Options)
+		return files[i].readMetadata(ctx, notes, set.Options)
 	})
 	if err != nil {
 		return nil, err
 	}
-	return tokenParts(ctx, set, files)
+	return tokenParts(ctx, notes, set, files)
 }
 
 // asTokenFiles reinterprets NumPy arrays as token files. It returns nil unless all arrays are one-dimensional and
 // have the same integer type. keys holds each file's group key from parseNPYName, and is used to warn if the files
 // could also be columns of one table.
-func asTokenFiles(ctx context.Context, set *format.Set, arrays []array, keys []string) (files []*tokenFile) {
+func asTokenFiles(notes note.Sink, set *format.Set, arrays []array, keys []string) (files []*tokenFile) {
 	for i, a := range arrays {
 		isIntegerVector := a.hasIntegers() && len(a.Shape) == 0
 		if !isIntegerVector || a.Type != arrays[0].Type {
@@ -105,14 +106,14 @@ func asTokenFiles(ctx context.Context, set *format.Set, arrays []array, keys []s
 		})
 	}
 	if i := 1 + slices.Index(keys[1:], keys[0]); i > 0 && arrays[i].rows == arrays[0].rows {
-		format.Warn(ctx, fmt.Sprintf("files %s and %s are read as consecutive token files; "+
-			"to read them as columns instead, omit %s", arrays[0].file, arrays[i].file, set.TokenOptions()))
+		notes.Warnf("files %s and %s are read as consecutive token files; "+
+			"to read them as columns instead, omit %s", arrays[0].file, arrays[i].file, set.TokenOptions())
 	}
 	return files
 }
 
 // readMetadata determines the file's token type and token count, and checks them against its header or index.
-func (f *tokenFile) readMetadata(ctx context.Context, opts format.Options) error {
+func (f *tokenFile) readMetadata(ctx context.Context, notes note.Sink, opts format.Options) error {
 	r, size, err := f.Open(ctx)
 	if err != nil {
 		return err
@@ -122,7 +123,7 @@ func (f *tokenFile) readMetadata(ctx context.Context, opts format.Options) error
 	if _, err := r.ReadAt(head, 0); err != nil && !errors.Is(err, io.EOF) {
 		return f.Err(err)
 	}
-	if err := f.readHeader(ctx, head, opts); err != nil {
+	if err := f.readHeader(ctx, notes, head, opts); err != nil {
 		return f.Err(err)
 	} else if f.typ != 0 {
 		return f.compareWithHeader(size)
@@ -143,7 +144,7 @@ func (f *tokenFile) readMetadata(ctx context.Context, opts format.Options) error
 
 // tokenParts validates the token options, and returns the parts that read the given files. It skips files that are
 // too short for one row, with a warning.
-func tokenParts(ctx context.Context, set *format.Set, files []*tokenFile) ([]format.Part, error) {
+func tokenParts(ctx context.Context, notes note.Sink, set *format.Set, files []*tokenFile) ([]format.Part, error) {
 	if err := checkNoAnnotations(files); err != nil {
 		return nil, err
 	}
@@ -155,7 +156,7 @@ func tokenParts(ctx context.Context, set *format.Set, files []*tokenFile) ([]for
 		return f.numTokens < tokensPerRow
 	}
 	long := slices.DeleteFunc(slices.Clone(files), isShort)
-	if err := checkTokenOptions(ctx, set.Options, long); err != nil {
+	if err := checkTokenOptions(notes, set.Options, long); err != nil {
 		return nil, err
 	}
 	if i := slices.IndexFunc(files, isShort); i >= 0 {
@@ -166,10 +167,10 @@ func tokenParts(ctx context.Context, set *format.Set, files []*tokenFile) ([]for
 			return nil, files[i].Err(fault.Optionf("the file has only %d tokens, but one row requires %d; reduce Options.Tokens",
 				files[i].numTokens, tokensPerRow))
 		}
-		format.Warn(ctx, fmt.Sprintf("%s: skipping files that have too few tokens to fill one row (Options.Tokens)",
-			format.SummarizeNames(files[i].Name, len(files)-len(long))))
+		notes.Warnf("%s: skipping files that have too few tokens to fill one row (Options.Tokens)",
+			format.SummarizeNames(files[i].Name, len(files)-len(long)))
 	}
-	mark, err := datasetMarker(ctx, set, long)
+	mark, err := datasetMarker(ctx, notes, set, long)
 	if err != nil {
 		return nil, err
 	}
@@ -194,9 +195,9 @@ func tokenParts(ctx context.Context, set *format.Set, files []*tokenFile) ([]for
 		dropped, total = dropped+f.numTokens%tokensPerRow, total+f.numTokens
 	}
 	if dropped > 0 && !set.Documents {
-		format.Warn(ctx, fmt.Sprintf("%s: dropping %d of %d tokens at the ends of files, "+
+		notes.Warnf("%s: dropping %d of %d tokens at the ends of files, "+
 			"because they do not fill a complete row of %d tokens (Options.Tokens)",
-			format.SummarizeNames(long[0].Name, len(long)), dropped, total, tokensPerRow))
+			format.SummarizeNames(long[0].Name, len(long)), dropped, total, tokensPerRow)
 	}
 	return set.Concat(parts), nil
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/base/fault"
 	"github.com/shardfeed/shardfeed/internal/storage/format"
+	"github.com/shardfeed/shardfeed/internal/storage/note"
 )
 
 // documentParts returns a single part with one row per document. A document longer than f.tokensPerRow is split into
@@ -37,7 +38,7 @@ func (f *tokenFile) documentParts(ctx context.Context, mark marker) ([]format.Pa
 		}
 		each = f.splitByIndex
 	}
-	p.Read = func(ctx context.Context, write func([]format.Column) error) error {
+	p.Read = func(ctx context.Context, _ note.Sink, write func([]format.Column) error) error {
 		in, err := f.openTokenData(ctx)
 		if err != nil {
 			return err

@@ -10,8 +10,10 @@ import (
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/base/fault"
+	"github.com/shardfeed/shardfeed/internal/rows/correction"
 	"github.com/shardfeed/shardfeed/internal/storage/format"
 	"github.com/shardfeed/shardfeed/internal/storage/format/ipcfile"
+	"github.com/shardfeed/shardfeed/internal/storage/note"
 )
 
 // The first 8 bytes of llm.c's header: a magic number and a version.
@@ -42,7 +44,7 @@ func hasLLMCMagic(head []byte) bool {
 
 // readHeader sets the type, offset and count of the tokens from head, the first bytes of the file. It leaves f.typ
 // zero if the file has no header.
-func (f *tokenFile) readHeader(ctx context.Context, head []byte, opts format.Options) (err error) {
+func (f *tokenFile) readHeader(ctx context.Context, notes note.Sink, head []byte, opts format.Options) (err error) {
 	switch {
 	case len(head) >= llmcHeaderSize && hasLLMCMagic(head):
 		f.readLLMCHeader(head)
@@ -59,7 +61,7 @@ func (f *tokenFile) readHeader(ctx context.Context, head []byte, opts format.Opt
 	if err == nil && opts.Choice.TrustsIndex {
 		return errors.New("the index was built by an earlier release, which counted the file's header as tokens; build the index again")
 	}
-	format.NoteCorrection(ctx, "the NumPy or LitGPT header of a token file is no longer read as tokens")
+	notes.Correct(correction.TokenHeader)
 	return err
 }
 

@@ -10,11 +10,12 @@ import (
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/base/fault"
 	"github.com/shardfeed/shardfeed/internal/storage/format"
+	"github.com/shardfeed/shardfeed/internal/storage/note"
 )
 
 // checkTokenOptions returns an error for invalid token options. It warns about options that have no effect because a
 // file's header or index overrides them.
-func checkTokenOptions(ctx context.Context, o format.Options, files []*tokenFile) error {
+func checkTokenOptions(notes note.Sink, o format.Options, files []*tokenFile) error {
 	switch {
 	case (o.EndOfText != 0 || o.Marker != "") && !o.Documents:
 		return fault.Optionf("setting Options.EndOfText or Options.Marker requires Options.Documents")
@@ -24,13 +25,13 @@ func checkTokenOptions(ctx context.Context, o format.Options, files []*tokenFile
 		return fault.Optionf("invalid Options.Marker %q: must be first or last", o.Marker)
 	}
 	if i := slices.IndexFunc(files, func(f *tokenFile) bool { return o.TokenType != 0 && f.typ != o.TokenType }); i >= 0 {
-		format.Warn(ctx, fmt.Sprintf("the header or index of %s specifies token type %v, so Options.TokenType has no effect",
-			files[i].Name, files[i].typ))
+		notes.Warnf("the header or index of %s specifies token type %v, so Options.TokenType has no effect",
+			files[i].Name, files[i].typ)
 	}
 	hasIndex := len(files) > 0 && files[0].index != nil
 	hasMarkerOption := o.EndOfText != 0 || o.Marker != ""
 	if hasIndex && hasMarkerOption {
-		format.Warn(ctx, files[0].index.Name+" defines the document boundaries, "+
+		notes.Warn(files[0].index.Name + " defines the document boundaries, " +
 			"so Options.EndOfText and Options.Marker have no effect on its token file")
 	}
 	for _, f := range files {
@@ -64,7 +65,7 @@ func (m marker) encodeFor(f *tokenFile) []byte {
 // detectMarker returns the document separator token, and decides whether it starts or ends a document. Options.Marker
 // takes precedence. Otherwise the token starts documents if the data begins with it but does not end with it. For
 // llm.c files, which may begin in the middle of a document, only the end is checked.
-func detectMarker(ctx context.Context, o format.Options, files []*tokenFile) (marker, error) {
+func detectMarker(ctx context.Context, notes note.Sink, o format.Options, files []*tokenFile) (marker, error) {
 	m := marker{o.EndOfText, o.Marker == "first"}
 	if len(files) == 0 {
 		return m, nil
@@ -81,8 +82,8 @@ func detectMarker(ctx context.Context, o format.Options, files []*tokenFile) (ma
 	ends, err := m.occursAt(ctx, last, last.numTokens-1)
 	m.startsDocument = !ends
 	if m.startsDocument && err == nil {
-		format.Warn(ctx, fmt.Sprintf(`%s: token %d seems to begin each document, so it is placed at the start of rows; `+
-			`set Options.Marker to "first" to confirm, or to "last" to place it at the end`, first.Name, m.token))
+		notes.Warnf(`%s: token %d seems to begin each document, so it is placed at the start of rows; `+
+			`set Options.Marker to "first" to confirm, or to "last" to place it at the end`, first.Name, m.token)
 	}
 	return m, err
 }
@@ -103,11 +104,11 @@ func (m marker) occursAt(ctx context.Context, f *tokenFile, i int) (bool, error)
 
 // datasetMarker returns the document separator for the whole dataset. If s covers only a subset of the files, it uses
 // the earlier result in s.Shared. Otherwise it calls detectMarker, and saves the result in s.Learned if that is set.
-func datasetMarker(ctx context.Context, s *format.Set, files []*tokenFile) (marker, error) {
+func datasetMarker(ctx context.Context, notes note.Sink, s *format.Set, files []*tokenFile) (marker, error) {
 	if s.Shared != nil {
 		return marker{s.EndOfText, s.Shared.MarkerFirst}, nil
 	}
-	m, err := detectMarker(ctx, s.Options, files)
+	m, err := detectMarker(ctx, notes, s.Options, files)
 	if s.Learned != nil {
 		s.Learned.Tokens, s.Learned.MarkerFirst = true, m.startsDocument
 	}

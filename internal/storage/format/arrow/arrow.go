@@ -38,6 +38,7 @@ import (
 
 	"github.com/shardfeed/shardfeed/internal/storage/format"
 	"github.com/shardfeed/shardfeed/internal/storage/format/ipcfile"
+	"github.com/shardfeed/shardfeed/internal/storage/note"
 )
 
 // Version is the version of this reader's output. See format.Format.Version.
@@ -61,14 +62,14 @@ var Format = &format.Format{
 	Native:    true,
 }
 
-func openAll(ctx context.Context, set *format.Set) ([]format.Part, error) {
-	return format.EachFile(format.FooterParser(parse).Open)(ctx, set)
+func openAll(ctx context.Context, notes note.Sink, set *format.Set) ([]format.Part, error) {
+	return format.EachFile(format.FooterParser(parse).Open)(ctx, notes, set)
 }
 
 // parse is the format.FooterParser for Arrow files.
-func parse(ctx context.Context, in *format.File, set *format.Set) (parts []format.Part, size int, err error) {
+func parse(ctx context.Context, notes note.Sink, in *format.File, set *format.Set) (parts []format.Part, size int, err error) {
 	const bytesPerColumn = 2 << 10
-	if parts, err = open(ctx, in, set); len(parts) > 0 {
+	if parts, err = open(ctx, notes, in, set); len(parts) > 0 {
 		size = bytesPerColumn * len(parts[0].Columns)
 	}
 	if in.Size > 16*int64(size) { // opening a large file again would visit all of its record batches
@@ -77,7 +78,7 @@ func parse(ctx context.Context, in *format.File, set *format.Set) (parts []forma
 	return parts, size, err
 }
 
-func open(ctx context.Context, in *format.File, set *format.Set) ([]format.Part, error) {
+func open(ctx context.Context, notes note.Sink, in *format.File, set *format.Set) ([]format.Part, error) {
 	r, size, err := in.Open(ctx)
 	if err != nil {
 		return nil, err
@@ -142,7 +143,7 @@ func open(ctx context.Context, in *format.File, set *format.Set) ([]format.Part,
 		defer stream.Close()
 		return n.readRecords(stream, use)
 	}
-	return n.Parts(ctx, schema, hints)
+	return n.Parts(ctx, notes, schema, hints)
 }
 
 // readRecords reads all record batches of an IPC stream. It calls use for each block of about 1 MiB, with the block's

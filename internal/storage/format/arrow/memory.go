@@ -11,17 +11,18 @@ import (
 
 	"github.com/shardfeed/shardfeed/internal/storage/format"
 	"github.com/shardfeed/shardfeed/internal/storage/format/ipcfile"
+	"github.com/shardfeed/shardfeed/internal/storage/note"
 	"github.com/shardfeed/shardfeed/internal/storage/source"
 )
 
 // PartFromRecords returns a part that reads from records, which must share one schema. The part is valid until the
 // records are released.
-func PartFromRecords(ctx context.Context, name string, records []arrow.Record) (format.Part, error) {
+func PartFromRecords(ctx context.Context, notes note.Sink, name string, records []arrow.Record) (format.Part, error) {
 	hints, err := parseHints(records[0].Schema())
 	if err != nil {
 		return format.Part{}, err
 	}
-	return newMemoryFile(name, records).onlyPart(ctx, records[0].Schema(), hints)
+	return newMemoryFile(name, records).onlyPart(ctx, notes, records[0].Schema(), hints)
 }
 
 // parseHints parses the metadata of schema, which holds additional column information such as class names.
@@ -61,8 +62,8 @@ func newMemoryFile(name string, records []arrow.Record) *File {
 }
 
 // onlyPart returns the single part of a File created by newMemoryFile.
-func (n *File) onlyPart(ctx context.Context, schema *arrow.Schema, hints *ipcfile.File) (format.Part, error) {
-	parts, err := n.Parts(ctx, schema, hints)
+func (n *File) onlyPart(ctx context.Context, notes note.Sink, schema *arrow.Schema, hints *ipcfile.File) (format.Part, error) {
+	parts, err := n.Parts(ctx, notes, schema, hints)
 	if err != nil {
 		return format.Part{}, err
 	}

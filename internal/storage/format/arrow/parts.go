@@ -10,6 +10,7 @@ import (
 
 	"github.com/shardfeed/shardfeed/internal/storage/format"
 	"github.com/shardfeed/shardfeed/internal/storage/format/ipcfile"
+	"github.com/shardfeed/shardfeed/internal/storage/note"
 	"github.com/shardfeed/shardfeed/internal/value/coltype"
 )
 
@@ -37,12 +38,12 @@ type File struct {
 }
 
 // Parts returns the non-empty parts of the file. hints provides the parsed metadata of schema.
-func (n *File) Parts(ctx context.Context, schema *arrow.Schema, hints *ipcfile.File) (parts []format.Part, err error) {
+func (n *File) Parts(ctx context.Context, notes note.Sink, schema *arrow.Schema, hints *ipcfile.File) (parts []format.Part, err error) {
 	if schema.NumFields() == 0 && !slices.ContainsFunc(n.Rows, func(rows int) bool { return rows != 0 }) {
 		return nil, nil // pandas writes such a file for an empty DataFrame
 	}
 	n.OriginalSchema = nameColumns(n.OriginalSchema, hints)
-	schema = n.reshapeTensors(ctx, nameColumns(schema, hints), hints)
+	schema = n.reshapeTensors(notes, nameColumns(schema, hints), hints)
 	if n.columns, err = n.flatten(schema, hints); err != nil {
 		return nil, n.Err(err)
 	}
@@ -72,7 +73,7 @@ func (n *File) Parts(ctx context.Context, schema *arrow.Schema, hints *ipcfile.F
 		p.Bytes = max(p.Bytes, n.Bytes[i])
 		p.Input, values = n.Cost(i, chosen)
 		p.Skipped = max(0, p.Bytes-max(fixed, values))
-		p.Read = func(ctx context.Context, write func([]format.Column) error) error {
+		p.Read = func(ctx context.Context, _ note.Sink, write func([]format.Column) error) error {
 			buffers := bufferPool.Get().(*[]columnBuffers)
 			*buffers = format.ReuseOrMake(*buffers, len(n.columns))
 			defer func() {

@@ -14,10 +14,11 @@ import (
 
 	"github.com/shardfeed/shardfeed/internal/storage/format"
 	"github.com/shardfeed/shardfeed/internal/storage/format/ipcfile"
+	"github.com/shardfeed/shardfeed/internal/storage/note"
 )
 
 // PartFromStream reads an IPC stream into memory, up to its end marker, and returns a part that contains its rows.
-func PartFromStream(ctx context.Context, name string, in io.Reader) (format.Part, error) {
+func PartFromStream(ctx context.Context, notes note.Sink, name string, in io.Reader) (format.Part, error) {
 	stream := &checkedStream{in: in, seen: messages{views: ipcfile.Views{Records: math.MaxInt, Dictionaries: math.MaxInt}}}
 	message, err := stream.nextMetadata()
 	if err == nil && message == nil {
@@ -44,7 +45,7 @@ func PartFromStream(ctx context.Context, name string, in io.Reader) (format.Part
 	}
 	n := newMemoryFile(name, records)
 	n.unsupported = unsupported
-	return n.onlyPart(ctx, stream.schema, hints)
+	return n.onlyPart(ctx, notes, stream.schema, hints)
 }
 
 // endMarker marks the end of an Arrow IPC stream.

@@ -13,15 +13,16 @@ import (
 	"github.com/apache/arrow/go/v15/arrow/bitutil"
 	"github.com/apache/arrow/go/v15/arrow/memory"
 
-	"github.com/shardfeed/shardfeed/internal/storage/format"
+	"github.com/shardfeed/shardfeed/internal/rows/correction"
 	"github.com/shardfeed/shardfeed/internal/storage/format/ipcfile"
+	"github.com/shardfeed/shardfeed/internal/storage/note"
 )
 
 // A reshaper converts an array that contains flat tensors.
 type reshaper func(arrow.Array) (arrow.Array, error)
 
 // reshapeTensors makes n read the tensors in schema with their declared shapes, and returns the resulting schema.
-func (n *File) reshapeTensors(ctx context.Context, schema *arrow.Schema, hints *ipcfile.File) *arrow.Schema {
+func (n *File) reshapeTensors(notes note.Sink, schema *arrow.Schema, hints *ipcfile.File) *arrow.Schema {
 	if n.Set != nil && n.Set.Choice.TrustsIndex { // the index has stored the flat type
 		return schema
 	}
@@ -46,7 +47,7 @@ func (n *File) reshapeTensors(ctx context.Context, schema *arrow.Schema, hints *
 		return schema
 	}
 	if slices.ContainsFunc(hints.Names(), func(name string) bool { return n.Wanted.Has(name) && hints.HasTensors(name) }) {
-		format.NoteCorrection(ctx, ipcfile.TensorCorrection)
+		notes.Correct(correction.TensorShapes)
 	}
 	read := n.Read
 	n.Read = func(ctx context.Context, part int, chosen ipcfile.FieldMask, use func([]arrow.Array, int) error) error {

@@ -10,6 +10,7 @@ import (
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/storage/format"
 	"github.com/shardfeed/shardfeed/internal/storage/format/parquet"
+	"github.com/shardfeed/shardfeed/internal/storage/note"
 	"github.com/shardfeed/shardfeed/internal/storage/source"
 )
 
@@ -44,11 +45,11 @@ func FuzzLists(f *testing.F) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		parts, err := parquet.Format.Parts(t.Context(), &format.Set{Files: files})
+		parts, err := parquet.Format.Parts(t.Context(), note.Discard, &format.Set{Files: files})
 		if err != nil {
 			t.Fatal(err)
 		}
-		err = parts[0].Read(t.Context(), func(columns []format.Column) error {
+		err = parts[0].Read(t.Context(), note.Discard, func(columns []format.Column) error {
 			for _, c := range columns {
 				for i := range c.Rows {
 					if got := batch.Append[int64](nil, c.Row(i)); !slices.Equal(got, rows[i].Wide) {

@@ -1,12 +1,13 @@
 package csv
 
 import (
-	"context"
 	"slices"
 
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/rows/correction"
 	"github.com/shardfeed/shardfeed/internal/storage/format"
 	"github.com/shardfeed/shardfeed/internal/storage/format/ipcfile"
+	"github.com/shardfeed/shardfeed/internal/storage/note"
 )
 
 // blockFinisher applies the rules that concern a whole column to the decoded blocks of a file. Checking a block at once
@@ -37,7 +38,7 @@ func newBlockFinisher(t *rowReader, columns []columnType) *blockFinisher {
 
 // finish returns the columns of a block as the caller of Part.Read receives them. It returns format.ErrType if a column
 // turns out to contain zero-padded identifiers.
-func (f *blockFinisher) finish(ctx context.Context, columns []format.Column) ([]format.Column, error) {
+func (f *blockFinisher) finish(notes note.Sink, columns []format.Column) ([]format.Column, error) {
 	if len(f.faults)+len(f.hashes)+len(f.late) > 0 {
 		columns = slices.Clone(columns)
 	}
@@ -54,7 +55,7 @@ func (f *blockFinisher) finish(ctx context.Context, columns []format.Column) ([]
 			var isChanged bool
 			if *c, isChanged = c.Respell(); isChanged && !f.isRespelled {
 				f.isRespelled = true
-				format.NoteCorrection(ctx, "CSV cells such as 12.0 and True now have the hash codes of 12 and true")
+				notes.Correct(correction.CSVHashCodes)
 			}
 		case f.late[c.Name] != nil && c.Kind == ipcfile.Text && c.Fault == "":
 			*c = f.late[c.Name].parse(*c)

@@ -18,6 +18,7 @@ import (
 	"github.com/shardfeed/shardfeed/internal/base/parallel"
 	"github.com/shardfeed/shardfeed/internal/storage/format"
 	"github.com/shardfeed/shardfeed/internal/storage/format/text"
+	"github.com/shardfeed/shardfeed/internal/storage/note"
 	"github.com/shardfeed/shardfeed/internal/storage/source"
 )
 
@@ -162,7 +163,7 @@ type inferenceResult struct {
 	warnings map[[2]string]warning
 }
 
-func open(ctx context.Context, set *format.Set) ([]format.Part, error) {
+func open(ctx context.Context, notes note.Sink, set *format.Set) ([]format.Part, error) {
 	opts, err := parseOptions(set.CSV)
 	if err != nil {
 		return nil, err
@@ -188,14 +189,14 @@ func open(ctx context.Context, set *format.Set) ([]format.Part, error) {
 		s.types[column] = columnType{typ: typeText, allowed: typeText.allowedTraits()}
 	}
 	s.hashes, s.trustsIndex = set.Hashes, set.Choice.TrustsIndex
-	if err := s.loadOrCompareFiles(ctx, set); err != nil {
+	if err := s.loadOrCompareFiles(ctx, notes, set); err != nil {
 		return nil, err
 	}
-	return format.EachFile(func(_ context.Context, in *format.File, _ *format.Set) ([]format.Part, error) {
+	return format.EachFile(func(_ context.Context, _ note.Sink, in *format.File, _ *format.Set) ([]format.Part, error) {
 		f := &file{File: in, set: s}
 		g := &format.TypeInference[map[string]columnType]{Infer: f.inferTypes, ReadRows: f.readRows, FromColumns: s.typesFromSchema, NoRescan: s.mode.Streamed}
 		return []format.Part{g.Part(in.Name)}, nil
-	})(ctx, set)
+	})(ctx, notes, set)
 }
 
 // Patterns for the names of output files from Spark and similar tools.
@@ -207,7 +208,7 @@ var (
 // compareFiles samples the start of up to 32 files to decide two things that no single file reveals: whether the
 // first row is a header, and which columns contain large numbers that affect their type in all files. It stores the
 // results in s.
-func (s *dataset) compareFiles(ctx context.Context, set *format.Set) error {
+func (s *dataset) compareFiles(ctx context.Context, notes note.Sink, set *format.Set) error {
 	if len(set.Files) == 0 || len(set.Files) == 1 && !partFile().MatchString(set.Files[0].Name) {
 		return nil
 	}
@@ -219,13 +220,13 @@ func (s *dataset) compareFiles(ctx context.Context, set *format.Set) error {
 	step := 1 + len(set.Files)/32 // a sample of the files is enough
 	widths := make([]fileWidth, (len(set.Files)+step-1)/step)
 	err := parallel.For(ctx, len(widths), parallel.Requests, func(ctx context.Context, i int) error {
-		t, err := (&file{File: &format.File{File: set.Files[i*step]}, set: s}).openUnchecked(ctx)
+		t, err := (&file{File: &format.File{File: set.Files[i*step]}, set: s}).openUnchecked(ctx, notes)
 		if fault.IsStorageFailure(err) {
 			return err
 		} else if err != nil {
 			return nil // invalid contents are reported when the file is read
 		}
-		columns, _, err := t.collectStats(ctx, 1<<15)
+		columns, _, err := t.collectStats(ctx, notes, 1<<15)
 		if fault.IsStorageFailure(err) {
 			return errors.Join(err, t.Close())
 		}
@@ -279,7 +280,7 @@ func checkWidths(widths []fileWidth, choice format.Choice) error {
 		if i := slices.IndexFunc(widths, func(b fileWidth) bool { return b.fields < a.fields-1 || b.fields < a.fields && !a.endsWithEmpty }); i >= 0 {
 			cause := fmt.Sprintf("%s and %s seem to belong to different tables: they have no header, and %d and %d columns, "+
 				"but their rows would be stacked", a.file, widths[i].file, a.fields, widths[i].fields)
-			return choice.Check(format.Doubt{Cause: cause, Advice: "open each table separately, or write their columns side by side into one file"})
+			return choice.Check(note.Doubt{Cause: cause, Advice: "open each table separately, or write their columns side by side into one file"})
 		}
 	}
 	return nil
@@ -287,23 +288,23 @@ func checkWidths(widths []fileWidth, choice format.Choice) error {
 
 // inferTypes infers the type of each column from roughly the first limit bytes of the file. Types from Options.Types
 // take precedence.
-func (f *file) inferTypes(ctx context.Context, limit int) (map[string]columnType, error) {
-	t, err := f.open(ctx)
+func (f *file) inferTypes(ctx context.Context, notes note.Sink, limit int) (map[string]columnType, error) {
+	t, err := f.open(ctx, notes)
 	if err != nil {
 		return nil, err
 	}
 	defer t.Close()
-	columns, first, err := t.collectStats(ctx, limit)
+	columns, first, err := t.collectStats(ctx, notes, limit)
 	if err != nil || len(columns) == 0 { // an empty file has no columns
 		return nil, err
 	}
 	ambiguous := t.ambiguousColumns(columns)
 	if len(ambiguous) > 0 && limit < math.MaxInt && !f.set.mode.Streamed { // a later row may show the decimal mark
-		return f.inferTypes(ctx, math.MaxInt)
+		return f.inferTypes(ctx, notes, math.MaxInt)
 	}
 	types, fileTypes := map[string]columnType{}, make([]fieldType, len(columns))
 	for i, name := range t.names {
-		types[name] = t.inferColumnType(ctx, name, columns[i].traits|f.set.largeNumberTraits[name], ambiguous[name])
+		types[name] = t.inferColumnType(notes, name, columns[i].traits|f.set.largeNumberTraits[name], ambiguous[name])
 		fileTypes[i] = columns[i].traits.inferredType()
 	}
 	for _, name := range slices.Sorted(maps.Keys(f.set.types)) {
@@ -351,7 +352,7 @@ func (s *dataset) typesFromSchema(columns []format.Column) map[string]columnType
 // loadOrCompareFiles initializes the state that depends on all files of the dataset. If set covers only a subset of
 // the files, it copies that state from set.Shared. Otherwise it calls compareFiles, and saves the result in
 // set.Learned if that is not nil.
-func (s *dataset) loadOrCompareFiles(ctx context.Context, set *format.Set) error {
+func (s *dataset) loadOrCompareFiles(ctx context.Context, notes note.Sink, set *format.Set) error {
 	if set.Shared != nil {
 		s.shared = set.Shared.CSV
 		s.decimalMarks = traits(set.Shared.CSV.Marks)
@@ -360,7 +361,7 @@ func (s *dataset) loadOrCompareFiles(ctx context.Context, set *format.Set) error
 		s.isHeaderless = set.Shared.CSV.Headless
 		return nil
 	}
-	err := s.compareFiles(ctx, set)
+	err := s.compareFiles(ctx, notes, set)
 	if set.Learned != nil {
 		set.Learned.CSV = format.SharedCSV{Agree: s.firstRowsMatch, Differ: s.firstRowsDiffer, Headless: s.isHeaderless, Large: map[string]uint16{}}
 		set.Learned.CSV.Marks = uint16(s.decimalMarks)

@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/shardfeed/shardfeed/internal/storage/format"
+	"github.com/shardfeed/shardfeed/internal/storage/note"
 	"github.com/shardfeed/shardfeed/internal/storage/source"
 	"github.com/shardfeed/shardfeed/internal/storagetest/parttest"
 	_ "github.com/shardfeed/shardfeed/internal/testsupport/testenv"
@@ -83,12 +84,12 @@ func TestCSVSkipBadRows(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		parts, err := Format.Open(t.Context(), &format.Set{Files: files, Mode: format.Mode{Skip: func(*format.RowError) error { return nil }}})
+		parts, err := Format.Open(t.Context(), note.Discard, &format.Set{Files: files, Mode: format.Mode{Skip: func(*format.RowError) error { return nil }}})
 		if err != nil {
 			t.Fatal(err)
 		}
 		rows := 0
-		err = parts[0].Read(t.Context(), func(columns []format.Column) error {
+		err = parts[0].Read(t.Context(), note.Discard, func(columns []format.Column) error {
 			rows += columns[0].Rows
 			return nil
 		})
@@ -122,7 +123,7 @@ func TestNumericHeaderDetection(t *testing.T) {
 		}
 		rows := 0
 		for _, p := range parts {
-			err := p.Read(t.Context(), func(columns []format.Column) error {
+			err := p.Read(t.Context(), note.Discard, func(columns []format.Column) error {
 				rows += columns[0].Rows
 				return nil
 			})

@@ -2,13 +2,14 @@ package csv
 
 import (
 	"bytes"
-	"context"
 	"encoding/json"
 	"fmt"
 	"slices"
 
 	"github.com/shardfeed/shardfeed/internal/base/lazy"
+	"github.com/shardfeed/shardfeed/internal/rows/correction"
 	"github.com/shardfeed/shardfeed/internal/storage/format"
+	"github.com/shardfeed/shardfeed/internal/storage/note"
 )
 
 // structure holds what a rowReader has found out about the lines of its file that are not rows of data.
@@ -38,17 +39,17 @@ func (t *rowReader) addDoubt(line int, message string, args ...any) {
 }
 
 // checkStructure returns the first doubt about the start of the file, or else notes its corrections.
-func (t *rowReader) checkStructure(ctx context.Context) error {
+func (t *rowReader) checkStructure(notes note.Sink) error {
 	t.isChecked = true
 	switch {
 	case t.doubt != nil || t.detected == nil:
 		return t.doubt
 	case t.separator == doubleColon:
-		return t.noteCorrection(ctx, `the separator "::" is now recognized`)
+		return t.noteCorrection(notes, correction.CSVDoubleColon)
 	case t.lacksHeader:
-		return t.noteCorrection(ctx, "the first row of a CSV file without a header is now read as data")
+		return t.noteCorrection(notes, correction.CSVFirstRow)
 	case t.detected.wasReadAsText && !t.csv.set.trustsIndex:
-		format.NoteCorrection(ctx, "a text file with a space after its separators is now read as a table")
+		notes.Correct(correction.CSVSpaces)
 	}
 	return nil
 }

@@ -2,12 +2,13 @@ package csv
 
 import (
 	"bytes"
-	"context"
 	"slices"
 	"strconv"
 	"strings"
 
 	"github.com/shardfeed/shardfeed/internal/base/lazy"
+	"github.com/shardfeed/shardfeed/internal/rows/correction"
+	"github.com/shardfeed/shardfeed/internal/storage/note"
 )
 
 // This file finds the header rows after the first: units, further levels of column names, and repeated headers.
@@ -170,7 +171,7 @@ func (r *repeatedHeaders) equalsHeader(row []byte) bool {
 
 // skipRepeatedHeader is called for a row that equals the header. It fails if that row may be data, because no column
 // is numeric.
-func (t *rowReader) skipRepeatedHeader(ctx context.Context) error {
+func (t *rowReader) skipRepeatedHeader(notes note.Sink) error {
 	if t.textHeads == 0 {
 		return t.doubtf(t.Line, "the row repeats the header; remove the repeated headers from the file, "+
 			"or set header=0 in the csv option to read them as data")
@@ -179,5 +180,5 @@ func (t *rowReader) skipRepeatedHeader(ctx context.Context) error {
 		return nil
 	}
 	t.hasSkipped = true
-	return t.noteCorrection(ctx, "a repeated header in a CSV file is no longer read as data")
+	return t.noteCorrection(notes, correction.CSVRepeatedHeader)
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/shardfeed/shardfeed/internal/storage/columns/colnames"
 	"github.com/shardfeed/shardfeed/internal/storage/format"
 	"github.com/shardfeed/shardfeed/internal/storage/format/text"
+	"github.com/shardfeed/shardfeed/internal/storage/note"
 )
 
 // separatorLine matches Excel's optional first line that declares the separator, such as "sep=;".
@@ -223,8 +224,8 @@ func (t *rowReader) detectSeparator(head fileHead) (at int) {
 
 // readHeader reads the first row and sets the column names. If the row is not a header, it generates names, and
 // queues the row to be read as data.
-func (t *rowReader) readHeader(ctx context.Context) error {
-	text, err := t.nextRow(ctx)
+func (t *rowReader) readHeader(ctx context.Context, notes note.Sink) error {
+	text, err := t.nextRow(ctx, notes)
 	if err != nil {
 		return err
 	}
@@ -275,7 +276,7 @@ func (t *rowReader) readHeader(ctx context.Context) error {
 	if len(written) > 1 && written[0] == "Unnamed: 0" { // pandas has read such an index, and written it again
 		t.indexLevels = 1
 	}
-	if err := t.noteChangedNames(ctx, written); err != nil {
+	if err := t.noteChangedNames(notes, written); err != nil {
 		return err
 	}
 	return t.applyCardNames()
@@ -316,26 +317,26 @@ func (t *rowReader) isHeader(fields [][]byte) bool {
 }
 
 // open opens the file, and reads its header. It fails if the structure of the file is in doubt.
-func (f *file) open(ctx context.Context) (*rowReader, error) {
-	t, err := f.openUnchecked(ctx)
+func (f *file) open(ctx context.Context, notes note.Sink) (*rowReader, error) {
+	t, err := f.openUnchecked(ctx, notes)
 	if err != nil {
 		return nil, err
 	}
-	if err := t.checkStructure(ctx); err != nil {
+	if err := t.checkStructure(notes); err != nil {
 		return nil, errors.Join(err, t.Close())
 	}
 	return t, nil
 }
 
 // openUnchecked is like open, but ignores doubts. An empty file has no columns.
-func (f *file) openUnchecked(ctx context.Context) (*rowReader, error) {
+func (f *file) openUnchecked(ctx context.Context, notes note.Sink) (*rowReader, error) {
 	l, err := text.OpenEncoded(ctx, f.File, f.set.opts.encoding)
 	if err != nil {
 		return nil, err
 	}
 	t := &rowReader{Lines: l, csv: f, opts: f.set.opts, splitter: splitter{keepEscapes: true}}
 	if err = t.findHeader(ctx); err == nil {
-		err = t.readHeader(ctx)
+		err = t.readHeader(ctx, notes)
 	}
 	if err != nil && err != io.EOF {
 		return nil, errors.Join(err, l.Close())

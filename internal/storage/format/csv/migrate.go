@@ -3,13 +3,13 @@ package csv
 import (
 	"bytes"
 	"cmp"
-	"context"
 	"fmt"
 	"slices"
 	"strings"
 
 	"github.com/shardfeed/shardfeed/internal/base/fault"
-	"github.com/shardfeed/shardfeed/internal/storage/format"
+	"github.com/shardfeed/shardfeed/internal/rows/correction"
+	"github.com/shardfeed/shardfeed/internal/storage/note"
 )
 
 // This file recognizes the settings and files that earlier releases read differently, so that their indexes and saved
@@ -53,17 +53,17 @@ func SeparatorRevision(settings map[string]string) int {
 
 // noteCorrection records that v0.12.0 read this file with different rows or column names. If the file is opened through
 // an index that v0.12.0 built, noteCorrection returns an error instead, because the index is wrong too.
-func (t *rowReader) noteCorrection(ctx context.Context, reason string) error {
+func (t *rowReader) noteCorrection(notes note.Sink, c correction.Correction) error {
 	if t.csv.set.trustsIndex {
-		return t.File.Err(fault.Optionf("the index does not match the file, because %s; build the index again", reason))
+		return t.File.Err(fault.Optionf("the index does not match the file, because %s; build the index again", c.Reason))
 	}
-	format.NoteCorrection(ctx, reason)
+	notes.Correct(c)
 	return nil
 }
 
 // noteChangedNames records a correction if v0.12.0 gave a wanted name to another column. That release chose names from
 // left to right, so a generated name could displace one that the header has. written lists the header's names.
-func (t *rowReader) noteChangedNames(ctx context.Context, written []string) error {
+func (t *rowReader) noteChangedNames(notes note.Sink, written []string) error {
 	if t.opts.cardNames != nil || slices.Equal(written, t.names) {
 		return nil
 	}
@@ -76,7 +76,7 @@ func (t *rowReader) noteChangedNames(ctx context.Context, written []string) erro
 		}
 		seen[old] = true
 		if old != t.names[i] && t.csv.set.wanted.Has(old) {
-			return t.noteCorrection(ctx, fmt.Sprintf("a CSV column that was called %q is now called %q", old, t.names[i]))
+			return t.noteCorrection(notes, correction.CSVColumnName.With(old, t.names[i]))
 		}
 	}
 	return nil
@@ -94,12 +94,12 @@ func WasMistakenForTable(head []byte) bool {
 }
 
 // noteChangedType records a correction if v0.12.0 gave another type to a column whose values have the traits all.
-func (t *rowReader) noteChangedType(ctx context.Context, name string, all traits) {
+func (t *rowReader) noteChangedType(notes note.Sink, name string, all traits) {
 	switch typ := all.fieldType(); {
 	case t.csv.set.textColumns[name] && !t.csv.set.mode.Streamed: // another file has always made the column text
 	case typ != typeText && all.isPaddedID():
-		format.NoteCorrection(ctx, "a CSV column of zero-padded IDs such as 007 is now text")
+		notes.Correct(correction.CSVPaddedIDs)
 	case typ == typeFloat && all&hasComma != 0 && t.notation.decimal == 0 && t.separator == '\t':
-		format.NoteCorrection(ctx, "a column with decimal commas between tabs now contains numbers")
+		notes.Correct(correction.CSVDecimalCommas)
 	}
 }

@@ -8,6 +8,7 @@ import (
 
 	"github.com/shardfeed/shardfeed/internal/base/lazy"
 	"github.com/shardfeed/shardfeed/internal/storage/format"
+	"github.com/shardfeed/shardfeed/internal/storage/note"
 )
 
 // The decimal mark is a period, unless a file has semicolons, or has tabs and shows decimal commas in its first rows. In
@@ -77,13 +78,13 @@ func (s *dataset) knownMarks(columns []columnStats) traits {
 }
 
 // surveyMarks returns the decimal marks that the start of the file shows.
-func (f *file) surveyMarks(ctx context.Context) (traits, error) {
-	t, err := f.open(ctx)
+func (f *file) surveyMarks(ctx context.Context, notes note.Sink) (traits, error) {
+	t, err := f.open(ctx, notes)
 	if err != nil {
 		return 0, err
 	}
 	defer t.Close()
-	columns, _, err := t.collectStats(ctx, format.BlockBytes)
+	columns, _, err := t.collectStats(ctx, notes, format.BlockBytes)
 	return f.set.knownMarks(columns), err
 }
 

@@ -3,14 +3,13 @@ package csv
 import (
 	"bytes"
 	"cmp"
-	"context"
 	"fmt"
 	"maps"
 	"slices"
 	"sync"
 
 	"github.com/shardfeed/shardfeed/internal/base/lazy"
-	"github.com/shardfeed/shardfeed/internal/storage/format"
+	"github.com/shardfeed/shardfeed/internal/storage/note"
 )
 
 // warningSet collects the warnings about one file. For each column, it keeps only the earliest warning of each kind.
@@ -47,7 +46,7 @@ const maxSimilarWarnings = 5
 
 // reportWarnings emits the warnings collected for a file, in line order. It suppresses those that exceed
 // maxSimilarWarnings.
-func (s *dataset) reportWarnings(ctx context.Context, file string, warnings *warningSet) {
+func (s *dataset) reportWarnings(notes note.Sink, file string, warnings *warningSet) {
 	s.mutex.Lock()
 	defer s.mutex.Unlock()
 	byLine := func(a, b warning) int { return cmp.Or(a.line-b.line, cmp.Compare(a.text, b.text)) }
@@ -60,7 +59,7 @@ func (s *dataset) reportWarnings(ctx context.Context, file string, warnings *war
 		default:
 			message = "suppressing similar warnings for other CSV files or columns"
 		}
-		format.Warn(ctx, message)
+		notes.Warn(message)
 	}
 }
 

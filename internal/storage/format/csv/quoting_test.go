@@ -12,6 +12,7 @@ import (
 
 	"github.com/shardfeed/shardfeed/internal/files/slashpath"
 	"github.com/shardfeed/shardfeed/internal/storage/format"
+	"github.com/shardfeed/shardfeed/internal/storage/note"
 	"github.com/shardfeed/shardfeed/internal/storagetest/parttest"
 	"github.com/shardfeed/shardfeed/internal/testsupport/long"
 )
@@ -74,9 +75,11 @@ func checkTable(t *testing.T, name, text string, table [][]string, settings map[
 	if err != nil {
 		t.Fatal(err)
 	}
-	ctx, warnings := format.CollectWarnings(t.Context())
+	notes, warnings := collectWarnings()
 	read := parts[0].Read
-	parts[0].Read = func(_ context.Context, write func([]format.Column) error) error { return read(ctx, write) }
+	parts[0].Read = func(_ context.Context, _ note.Sink, write func([]format.Column) error) error {
+		return read(t.Context(), notes, write)
+	}
 	columns, err := parttest.ReadAll(parts)
 	var want []string
 	for i, column := range table[0] {

@@ -21,7 +21,7 @@ import (
 // traceCSV reads a CSV file and returns a log for comparison: a summary of each decoded block, followed by either the
 // error, or the skipped rows and warnings.
 func traceCSV(t *testing.T, set *format.Set, skipBad bool) (trace []string) {
-	ctx, warnings := format.CollectWarnings(t.Context())
+	notes, warnings := collectWarnings()
 	var mu sync.Mutex
 	var skipped []string
 	if skipBad {
@@ -32,10 +32,10 @@ func traceCSV(t *testing.T, set *format.Set, skipBad bool) (trace []string) {
 			return nil
 		}
 	}
-	parts, err := Format.Open(ctx, set)
+	parts, err := Format.Open(t.Context(), notes, set)
 	for again := err == nil; again; again = errors.Is(err, format.ErrAgain) {
 		trace, skipped = nil, nil
-		err = parts[0].Read(ctx, func(columns []format.Column) error {
+		err = parts[0].Read(t.Context(), notes, func(columns []format.Column) error {
 			for _, c := range columns {
 				null := make([]byte, c.Rows)
 				for i, is := range c.Null {

@@ -13,6 +13,7 @@ import (
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/storage/format"
 	"github.com/shardfeed/shardfeed/internal/storage/format/text"
+	"github.com/shardfeed/shardfeed/internal/storage/note"
 )
 
 // columnType specifies how the fields of a column are parsed.
@@ -38,8 +39,8 @@ func (c *columnType) wouldRound(t traits) bool {
 
 // readRows decodes the file with the given column types, and passes each block of rows to write. It returns
 // format.ErrType if a value does not match an inferred type.
-func (f *file) readRows(ctx context.Context, types map[string]columnType, write func([]format.Column) error) error {
-	t, err := f.open(ctx)
+func (f *file) readRows(ctx context.Context, notes note.Sink, types map[string]columnType, write func([]format.Column) error) error {
+	t, err := f.open(ctx, notes)
 	if err != nil {
 		return err
 	}
@@ -55,30 +56,31 @@ func (f *file) readRows(ctx context.Context, types map[string]columnType, write 
 	f.addInferenceWarnings(t, columns)
 	dialect := t.dialect // copied because t.next may change it
 	t.AppendRecords = t.appendRowsFast
-	reader := text.ParallelDecoder{File: f.Name, Next: t.Segments(t.next), Columns: func(*text.Segment) int { return len(columns) }}
+	next := func(ctx context.Context) ([]byte, error) { return t.next(ctx, notes) }
+	reader := text.ParallelDecoder{File: f.Name, Next: t.Segments(next), Columns: func(*text.Segment) int { return len(columns) }}
 	reader.Serial = f.set.mode.Streamed
-	marks := sync.OnceValues(func() (traits, error) { return f.surveyMarks(ctx) })
-	reader.Decode = func(ctx context.Context, p *text.Segment, rows *format.Rows) error {
+	marks := sync.OnceValues(func() (traits, error) { return f.surveyMarks(ctx, notes) })
+	reader.Decode = func(_ context.Context, notes note.Sink, p *text.Segment, rows *format.Rows) error {
 		d := decoder{t, splitter{dialect: dialect}, rows, slices.Clone(columns), make([]*format.Builder, len(columns)), format.ColumnErrors{}, marks}
 		if reader.Serial {
 			d.columns = columns // keep the changes of widenType for the rest of the file
 		}
-		return d.decodeSegment(ctx, p)
+		return d.decodeSegment(notes, p)
 	}
 	finisher := newBlockFinisher(t, columns)
 	hasStreamedBackslash := false
-	err = reader.Read(ctx, func(columns []format.Column) error {
+	err = reader.Read(ctx, notes, func(columns []format.Column) error {
 		for i := range columns {
 			columns[i].Index = slices.Contains(t.names[:t.indexLevels], columns[i].Name)
 		}
-		columns, err := finisher.finish(ctx, columns)
+		columns, err := finisher.finish(notes, columns)
 		if err != nil {
 			return err
 		}
 		if reader.Serial { // warn now, since a stream may reach the end of the file much later
 			hasStreamedBackslash = t.firstBackslashLine > 0
 			t.warnIfEscapesAreAmbiguous()
-			f.set.reportWarnings(ctx, f.Name, &t.warnings)
+			f.set.reportWarnings(notes, f.Name, &t.warnings)
 		}
 		return write(columns)
 	})
@@ -88,7 +90,7 @@ func (f *file) readRows(ctx context.Context, types map[string]columnType, write 
 	if err == nil {
 		t.warnIfEscapesAreAmbiguous()
 		t.addEndOfFileWarnings()
-		f.set.reportWarnings(ctx, f.Name, &t.warnings)
+		f.set.reportWarnings(notes, f.Name, &t.warnings)
 	}
 	return err
 }
@@ -106,7 +108,7 @@ type decoder struct {
 
 // decodeSegment decodes all rows of p. It decodes runs of rows in bulk where possible, and falls back to one row at a
 // time in between.
-func (d *decoder) decodeSegment(ctx context.Context, p *text.Segment) error {
+func (d *decoder) decodeSegment(notes note.Sink, p *text.Segment) error {
 	run := runDecoderPool.Get().(*runDecoder)
 	run.decoder = d
 	defer runDecoderPool.Put(run)
@@ -122,7 +124,7 @@ func (d *decoder) decodeSegment(ctx context.Context, p *text.Segment) error {
 			continue
 		}
 		for end := min(i+pause, len(p.Ends)); i < end; i++ {
-			if err := d.decodeOrSkipRow(ctx, p, i); err != nil {
+			if err := d.decodeOrSkipRow(notes, p, i); err != nil {
 				return err
 			}
 		}
@@ -139,13 +141,13 @@ func (d *decoder) decodeSegment(ctx context.Context, p *text.Segment) error {
 	return nil
 }
 
-func (d *decoder) decodeOrSkipRow(ctx context.Context, p *text.Segment, i int) error {
+func (d *decoder) decodeOrSkipRow(notes note.Sink, p *text.Segment, i int) error {
 	err := d.decodeRow(p.Record(i), p.Lines[i], p.Row+i == 0)
 	if err == nil {
 		return d.rows.End()
 	}
 	clear(d.builders) // Skip may remove columns
-	return d.rows.Skip(ctx, d.t.csv.set.mode, d.rows.ErrAt(p.Lines[i], err))
+	return d.rows.Skip(notes, d.t.csv.set.mode, d.rows.ErrAt(p.Lines[i], err))
 }
 
 func (d *decoder) decodeRow(text []byte, line int, isFirstRow bool) error {

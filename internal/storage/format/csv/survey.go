@@ -6,17 +6,18 @@ import (
 	"io"
 
 	"github.com/shardfeed/shardfeed/internal/storage/format/text"
+	"github.com/shardfeed/shardfeed/internal/storage/note"
 )
 
 // collectStats reads about limit bytes of rows, and returns per-column statistics for type inference. firstLine is
 // the line number of the first row read.
-func (t *rowReader) collectStats(ctx context.Context, limit int) (columns []columnStats, firstLine int, err error) {
+func (t *rowReader) collectStats(ctx context.Context, notes note.Sink, limit int) (columns []columnStats, firstLine int, err error) {
 	columns = make([]columnStats, len(t.names))
 	s := splitter{dialect: t.dialect, keepEscapes: true}
 	var run text.Segment
 	var grid grid
 	for read := 0; read < limit; {
-		row, err := t.next(ctx)
+		row, err := t.next(ctx, notes)
 		if err == io.EOF {
 			break
 		} else if err != nil {

@@ -12,6 +12,7 @@ import (
 
 	"github.com/shardfeed/shardfeed/internal/storage/format/csvscan"
 	"github.com/shardfeed/shardfeed/internal/storage/format/text"
+	"github.com/shardfeed/shardfeed/internal/storage/note"
 )
 
 // rowReader reads the rows of a CSV file as raw text. A row may span several lines if it has quoted fields.
@@ -59,10 +60,10 @@ type savedText struct {
 
 // next returns the text of the next data row, or io.EOF. It omits the footer rows that the skipfooter option
 // excludes.
-func (t *rowReader) next(ctx context.Context) (text []byte, err error) {
+func (t *rowReader) next(ctx context.Context, notes note.Sink) (text []byte, err error) {
 	for len(t.pending) <= t.opts.skipFooter {
-		if text, err = t.nextRow(ctx); err == io.EOF {
-			return nil, cmp.Or(t.checkTotal(ctx), err)
+		if text, err = t.nextRow(ctx, notes); err == io.EOF {
+			return nil, cmp.Or(t.checkTotal(ctx, notes), err)
 		} else if err != nil {
 			return nil, err
 		} else if t.opts.skipFooter == 0 {
@@ -85,7 +86,7 @@ func (t *rowReader) saveLastRow(row []byte) {
 
 // nextRow returns the text of the next row, or io.EOF. It skips the lines listed in the skiprows option,
 // repeated headers and, by default, empty rows.
-func (t *rowReader) nextRow(ctx context.Context) ([]byte, error) {
+func (t *rowReader) nextRow(ctx context.Context, notes note.Sink) ([]byte, error) {
 	gapLine := 0 // the first blank line before the row
 	for {
 		for t.opts.skipLines[t.Lines.NextLine] {
@@ -118,7 +119,7 @@ func (t *rowReader) nextRow(ctx context.Context) ([]byte, error) {
 			return nil, t.File.Err(optionErrorf("line %d: the text is not valid %s; specify a different encoding in the csv option",
 				t.Line, t.opts.raw["encoding"]))
 		case t.repeatsHeader(row):
-			if err := t.skipRepeatedHeader(ctx); err != nil {
+			if err := t.skipRepeatedHeader(notes); err != nil {
 				return nil, err
 			}
 		case !t.isEmptyRow(row):

@@ -8,6 +8,7 @@ import (
 	"strconv"
 
 	"github.com/shardfeed/shardfeed/internal/base/lazy"
+	"github.com/shardfeed/shardfeed/internal/storage/note"
 )
 
 // totalRow matches a row that starts with "Total" or an equivalent in another language. "All" is the label of pandas.
@@ -16,7 +17,7 @@ var totalRow = lazy.Regexp(`(?i)^[\s",;|]*((grand |sub)?total(s|e|es|t| \pL+)?|t
 
 // checkTotal is called after the last row. It returns an error if that row is labeled as a total, and contains the sums
 // of the rows above. It then reads the file again, so that other files pay nothing for the sums.
-func (t *rowReader) checkTotal(ctx context.Context) error {
+func (t *rowReader) checkTotal(ctx context.Context, notes note.Sink) error {
 	if !t.isChecked || t.opts.isSet("skipfooter") || t.csv.set.trustsIndex {
 		return nil
 	}
@@ -24,12 +25,12 @@ func (t *rowReader) checkTotal(ctx context.Context) error {
 	if label == nil {
 		return nil
 	}
-	again, err := t.csv.openUnchecked(ctx)
+	again, err := t.csv.openUnchecked(ctx, notes)
 	if err != nil {
 		return err
 	}
 	defer again.Close()
-	if isTotal, err := again.endsWithSums(ctx, t.lastRow.line); err != nil || !isTotal {
+	if isTotal, err := again.endsWithSums(ctx, notes, t.lastRow.line); err != nil || !isTotal {
 		return err
 	}
 	return t.doubtf(t.lastRow.line, "the last row starts with %q, and is the total of the rows above; "+
@@ -37,11 +38,11 @@ func (t *rowReader) checkTotal(ctx context.Context) error {
 }
 
 // endsWithSums reads all rows, and reports whether the one on lastLine contains their sums. Subtotals are left out.
-func (t *rowReader) endsWithSums(ctx context.Context, lastLine int) (bool, error) {
+func (t *rowReader) endsWithSums(ctx context.Context, notes note.Sink, lastLine int) (bool, error) {
 	sums := make([]columnSum, len(t.names))
 	s := splitter{dialect: t.dialect, keepEscapes: true}
 	for {
-		row, err := t.next(ctx)
+		row, err := t.next(ctx, notes)
 		if err == io.EOF {
 			return false, nil
 		} else if err != nil {

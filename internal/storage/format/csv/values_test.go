@@ -14,6 +14,7 @@ import (
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/storage/format"
+	"github.com/shardfeed/shardfeed/internal/storage/note"
 	"github.com/shardfeed/shardfeed/internal/storage/source"
 	"github.com/shardfeed/shardfeed/internal/storagetest/parttest"
 )
@@ -129,14 +130,14 @@ func readCSVText(t *testing.T, text, settings string) ([]format.Column, string) 
 		key, value, _ := strings.Cut(setting, "=")
 		set.CSV[key] = value
 	}
-	ctx, warnings := format.CollectWarnings(t.Context())
-	parts, err := Format.Open(ctx, set)
+	notes, warnings := collectWarnings()
+	parts, err := Format.Open(t.Context(), notes, set)
 	if err != nil {
 		return nil, err.Error()
 	}
 	read := parts[0].Read
-	parts[0].Read = func(_ context.Context, write func([]format.Column) error) error {
-		return read(ctx, func(columns []format.Column) error {
+	parts[0].Read = func(_ context.Context, _ note.Sink, write func([]format.Column) error) error {
+		return read(t.Context(), notes, func(columns []format.Column) error {
 			if i := slices.IndexFunc(columns, func(c format.Column) bool { return c.Fault != "" }); i >= 0 {
 				return errors.New(columns[i].Fault)
 			}
@@ -253,4 +254,15 @@ func FuzzCSVNumbers(f *testing.F) {
 			t.Errorf("%q is %v", text, float)
 		}
 	})
+}
+
+// collectWarnings returns a sink, and a function that returns the stored text of the notes that it has received.
+func collectWarnings() (note.Sink, func() []string) {
+	notes, collected := note.Discard.Collect()
+	return notes, func() (texts []string) {
+		for _, n := range collected() {
+			texts = append(texts, n.String())
+		}
+		return texts
+	}
 }

@@ -2,7 +2,6 @@ package folder
 
 import (
 	"bytes"
-	"context"
 	"errors"
 	"slices"
 	"strings"
@@ -11,7 +10,9 @@ import (
 	"golang.org/x/text/unicode/norm"
 
 	"github.com/shardfeed/shardfeed/internal/base/fault"
+	"github.com/shardfeed/shardfeed/internal/rows/correction"
 	"github.com/shardfeed/shardfeed/internal/storage/format"
+	"github.com/shardfeed/shardfeed/internal/storage/note"
 	"github.com/shardfeed/shardfeed/internal/storage/source"
 )
 
@@ -51,13 +52,13 @@ func findCaptions(allFiles, samples []source.File) map[string]*source.File {
 }
 
 // noteCaptionsInOtherForm records a correction if one of samples matches its caption only in another Unicode form.
-func noteCaptionsInOtherForm(ctx context.Context, samples []source.File, captions map[string]*source.File) {
+func noteCaptionsInOtherForm(notes note.Sink, samples []source.File, captions map[string]*source.File) {
 	isInOtherForm := func(f source.File) bool {
 		caption := captions[f.Name]
 		return caption != nil && !strings.HasPrefix(f.Name, format.TrimExt(caption.Name))
 	}
 	if slices.ContainsFunc(samples, isInOtherForm) {
-		format.NoteCorrection(ctx, "captions whose names are in another Unicode form are now paired with their samples")
+		notes.Correct(correction.UnicodeCaptions)
 	}
 }
 

@@ -11,6 +11,7 @@ import (
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/files/slashpath"
 	"github.com/shardfeed/shardfeed/internal/storage/format"
+	"github.com/shardfeed/shardfeed/internal/storage/note"
 	"github.com/shardfeed/shardfeed/internal/storage/source"
 )
 
@@ -117,8 +118,8 @@ func remapLabels(parts []format.Part, classes []string) []format.Part {
 	}
 	for i, p := range parts {
 		parts[i].Columns = renumber(p.Columns)
-		parts[i].Read = func(ctx context.Context, write func([]format.Column) error) error {
-			return p.Read(ctx, func(columns []format.Column) error { return write(renumber(columns)) })
+		parts[i].Read = func(ctx context.Context, notes note.Sink, write func([]format.Column) error) error {
+			return p.Read(ctx, notes, func(columns []format.Column) error { return write(renumber(columns)) })
 		}
 	}
 	return parts

@@ -3,7 +3,6 @@ package folder
 import (
 	"cmp"
 	"context"
-	"fmt"
 	"path"
 	"slices"
 	"strings"
@@ -11,6 +10,7 @@ import (
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/storage/format"
 	"github.com/shardfeed/shardfeed/internal/storage/format/ipcfile"
+	"github.com/shardfeed/shardfeed/internal/storage/note"
 	"github.com/shardfeed/shardfeed/internal/storage/source"
 )
 
@@ -39,14 +39,14 @@ type sample struct {
 	number     int // the number to pass to setColumns
 }
 
-func open(ctx context.Context, set *format.Set) ([]format.Part, error) {
-	parts, err := (&folder{Set: set}).open(ctx)
+func open(ctx context.Context, notes note.Sink, set *format.Set) ([]format.Part, error) {
+	parts, err := (&folder{Set: set}).open(ctx, notes)
 	return remapLabels(parts, set.Classes), err
 }
 
-func (d *folder) open(ctx context.Context) ([]format.Part, error) {
+func (d *folder) open(ctx context.Context, notes note.Sink) ([]format.Part, error) {
 	if tables := format.FilterByName(d.Files, isMetadata); len(tables) > 0 {
-		return d.openWithMetadata(ctx, tables)
+		return d.openWithMetadata(ctx, notes, tables)
 	}
 	files, m := d.Files, format.MainMediaType(d.Files)
 	if m != nil { // otherwise the files were recognized as images by their content
@@ -76,11 +76,11 @@ func (d *folder) open(ctx context.Context) ([]format.Part, error) {
 		d.columns = append(d.columns, label)
 	}
 	if len(captions) > 0 {
-		noteCaptionsInOtherForm(ctx, files, captions)
+		noteCaptionsInOtherForm(notes, files, captions)
 		d.columns = append(d.columns, format.BytesColumn(captionColumn, ipcfile.Text))
 		if without := format.FilterByName(files, func(name string) bool { return captions[name] == nil }); len(without) > 0 {
-			format.Warn(ctx, fmt.Sprintf(`%s: no matching .txt caption file was found, so column "text" is empty for these samples`,
-				format.SummarizeNames(without[0].Name, len(without))))
+			notes.Warnf(`%s: no matching .txt caption file was found, so column "text" is empty for these samples`,
+				format.SummarizeNames(without[0].Name, len(without)))
 		}
 	}
 	if d.FileNames {

@@ -14,8 +14,10 @@ import (
 
 	"github.com/shardfeed/shardfeed/internal/base/fault"
 	"github.com/shardfeed/shardfeed/internal/base/lazy"
+	"github.com/shardfeed/shardfeed/internal/rows/correction"
 	"github.com/shardfeed/shardfeed/internal/storage/format"
 	"github.com/shardfeed/shardfeed/internal/storage/format/ipcfile"
+	"github.com/shardfeed/shardfeed/internal/storage/note"
 	"github.com/shardfeed/shardfeed/internal/storage/source"
 	"github.com/shardfeed/shardfeed/internal/value"
 )
@@ -66,7 +68,7 @@ type mediaColumn struct {
 
 // newPathResolver finds the metadata columns whose paths refer to set.Files. If set.Mode.Skip is not nil, rows that lack a
 // file in a column of set.Required are passed to it and omitted.
-func newPathResolver(ctx context.Context, set *format.Set, blocks []*metadataBlock) (*pathResolver, error) {
+func newPathResolver(notes note.Sink, set *format.Set, blocks []*metadataBlock) (*pathResolver, error) {
 	files, required, trustsIndex, skip := set.Files, set.Required, set.Choice.TrustsIndex, set.Mode.Skip
 	l := &pathResolver{
 		files:       files,
@@ -93,7 +95,7 @@ func newPathResolver(ctx context.Context, set *format.Set, blocks []*metadataBlo
 	hasImages := len(format.FilterByName(files, format.IsCommonImage)) > 0
 	names, missing := l.findMediaColumns(blocks)
 	if skip != nil && len(missing) > 0 {
-		if err := l.skipRowsWithMissingFiles(ctx, blocks, names, required, hasImages, skip); err != nil {
+		if err := l.skipRowsWithMissingFiles(notes, blocks, names, required, hasImages, skip); err != nil {
 			return nil, err
 		}
 		_, missing = l.findMediaColumns(blocks)
@@ -108,8 +110,8 @@ func newPathResolver(ctx context.Context, set *format.Set, blocks []*metadataBlo
 	for _, name := range slices.Sorted(maps.Keys(names)) {
 		switch to, isResolved := l.columns[name]; {
 		case to.isPathColumn && names[to.name]:
-			format.Warn(ctx, fmt.Sprintf("%s: column %q contains paths instead of file contents because a column named %q "+
-				"already exists; rename the existing column", blocks[0].file.Name, name, to.name))
+			notes.Warnf("%s: column %q contains paths instead of file contents because a column named %q "+
+				"already exists; rename the existing column", blocks[0].file.Name, name, to.name)
 			delete(l.columns, name)
 		case missing[name] == nil:
 		case isResolved && !trustsIndex:
@@ -117,7 +119,7 @@ func newPathResolver(ctx context.Context, set *format.Set, blocks []*metadataBlo
 				missing[name], to.name)
 			l.columns[name] = to
 		default:
-			format.Warn(ctx, fmt.Sprintf("%v, so column %q contains paths instead of file contents", missing[name], name))
+			notes.Warnf("%v, so column %q contains paths instead of file contents", missing[name], name)
 			delete(l.columns, name)
 		}
 	}
@@ -175,7 +177,7 @@ func (l *pathResolver) forEachPath(m *metadataBlock, c format.Column, visit func
 // skipRowsWithMissingFiles finds the rows that refer to a missing file in file_name or in a required column. If required is
 // empty, all columns are. It reports each row to skip, and records it in l.skipped. names is the set of all columns.
 func (l *pathResolver) skipRowsWithMissingFiles(
-	ctx context.Context, blocks []*metadataBlock, names map[string]bool, required []string, hasImages bool,
+	notes note.Sink, blocks []*metadataBlock, names map[string]bool, required []string, hasImages bool,
 	skip func(*format.RowError) error,
 ) error {
 	var bad []*format.RowError
@@ -214,10 +216,10 @@ func (l *pathResolver) skipRowsWithMissingFiles(
 	}
 	maps.Copy(l.skipped, skipped)
 	if len(skippedAnyway) < len(skipped) {
-		format.NoteCorrection(ctx, "rows whose clip or mask is missing are now skipped")
+		notes.Correct(correction.MissingClips)
 	}
 	// The cache replays this warning in later runs, which do not call skip.
-	format.Warn(ctx, fmt.Sprintf("%v; rows with a missing file are skipped (%d in total)", bad[0], len(bad)))
+	notes.Warnf("%v; rows with a missing file are skipped (%d in total)", bad[0], len(bad))
 	return nil
 }
 

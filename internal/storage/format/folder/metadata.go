@@ -17,6 +17,7 @@ import (
 	"github.com/shardfeed/shardfeed/internal/storage/format/ipcfile"
 	"github.com/shardfeed/shardfeed/internal/storage/format/json"
 	"github.com/shardfeed/shardfeed/internal/storage/format/parquet"
+	"github.com/shardfeed/shardfeed/internal/storage/note"
 	"github.com/shardfeed/shardfeed/internal/storage/source"
 )
 
@@ -46,34 +47,34 @@ type metadataBlock struct {
 
 // openWithMetadata reads the metadata files in tables, and returns parts that yield their rows, with each path
 // replaced by the file that it refers to.
-func (d *folder) openWithMetadata(ctx context.Context, tables []source.File) ([]format.Part, error) {
+func (d *folder) openWithMetadata(ctx context.Context, notes note.Sink, tables []source.File) ([]format.Part, error) {
 	blocks := make([][]*metadataBlock, len(tables))
 	err := parallel.For(ctx, len(tables), parallel.Requests, func(ctx context.Context, i int) (err error) {
-		blocks[i], err = d.readMetadata(ctx, tables[i])
+		blocks[i], err = d.readMetadata(ctx, notes, tables[i])
 		return err
 	})
 	if err != nil {
 		return nil, err
 	}
 	all := slices.Concat(blocks...)
-	resolver, err := newPathResolver(ctx, d.Set, all)
+	resolver, err := newPathResolver(notes, d.Set, all)
 	if err != nil {
 		return nil, err
 	}
 	if len(resolver.columns) == 0 && len(all) > 0 {
 		table := MetadataFormat(tables[0].Name)
-		hidesClips := len(samplesOf(d.Files)) > 1 && d.Choice.Check(format.Doubt{}) != nil
+		hidesClips := len(samplesOf(d.Files)) > 1 && d.Choice.Check(note.Doubt{}) != nil
 		hidesSamples := hidesClips || len(format.FilterByName(d.Files, format.IsCommonImage)) > 0
 		if d.zipEntries != nil || path.Ext(tables[0].Name) != ".parquet" && hidesSamples {
 			return nil, fmt.Errorf("metadata file %s has no usable column of file paths; list the %s files in a file_name column, "+
 				"with paths relative to the metadata file, or open that file alone",
 				tables[0].Name, cmp.Or(format.MainMediaType(d.Files), format.ImageMedia).Column)
 		}
-		warnAboutUnreadFiles(ctx, d.Files, tables, "the metadata file "+tables[0].Name+" has no usable column of file paths; "+
+		warnAboutUnreadFiles(notes, d.Files, tables, "the metadata file "+tables[0].Name+" has no usable column of file paths; "+
 			"list the files to read in a file_name column, and check that they all exist")
 		plain := *d.Set
 		plain.Files = tables
-		return table.Open(ctx, &plain)
+		return table.Open(ctx, notes, &plain)
 	}
 	if d.Mode.Whole.All {
 		resolver.convertNestedColumns(all)
@@ -115,7 +116,7 @@ func (d *folder) openWithMetadata(ctx context.Context, tables []source.File) ([]
 	if err != nil {
 		return nil, err
 	}
-	warnAboutUnreadFiles(ctx, unlisted, tables, "a file is read only if it is listed in the metadata ("+
+	warnAboutUnreadFiles(notes, unlisted, tables, "a file is read only if it is listed in the metadata ("+
 		format.SummarizeNames(tables[0].Name, len(tables))+")")
 	return d.splitIntoParts(len(rows), func(i int) sample { return rows[i] }), nil
 }
@@ -142,7 +143,7 @@ func (d *folder) mergeColumnAttrs(c format.Column, file string) {
 }
 
 // readMetadata reads a metadata file into memory.
-func (d *folder) readMetadata(ctx context.Context, f source.File) (blocks []*metadataBlock, err error) {
+func (d *folder) readMetadata(ctx context.Context, notes note.Sink, f source.File) (blocks []*metadataBlock, err error) {
 	set := &format.Set{Files: []source.File{f}, Options: d.Options, Mode: d.Mode}
 	set.Wanted = nil // read all columns, because the path columns are always needed
 	if d.zipEntries != nil {
@@ -160,11 +161,11 @@ func (d *folder) readMetadata(ctx context.Context, f source.File) (blocks []*met
 			return nil, err
 		}
 	}
-	parts, err := MetadataFormat(f.Name).Open(ctx, set)
+	parts, err := MetadataFormat(f.Name).Open(ctx, notes, set)
 	rows := 0
 	for len(parts) > 0 && err == nil {
 		before, first := len(blocks), rows
-		err = parts[0].Read(ctx, func(columns []format.Column) error {
+		err = parts[0].Read(ctx, notes, func(columns []format.Column) error {
 			columns = slices.Clone(columns)
 			for i := range columns {
 				c := &columns[i]
@@ -189,7 +190,7 @@ func (d *folder) readMetadata(ctx context.Context, f source.File) (blocks []*met
 
 // warnAboutUnreadFiles warns about the files that are in allFiles but not in readFiles. The warning counts them by
 // extension, and ends with advice, unless a more specific remedy applies. It ignores clutter.
-func warnAboutUnreadFiles(ctx context.Context, allFiles, readFiles []source.File, advice string) {
+func warnAboutUnreadFiles(notes note.Sink, allFiles, readFiles []source.File, advice string) {
 	isRead, counts := map[string]bool{}, map[string]int{}
 	for _, f := range readFiles {
 		isRead[f.Name] = true
@@ -203,7 +204,7 @@ func warnAboutUnreadFiles(ctx context.Context, allFiles, readFiles []source.File
 		list = append(list, fmt.Sprint(counts[ending], " ", ending))
 	}
 	if len(unread) > 0 {
-		format.Warn(ctx, fmt.Sprintf("%s: some files were not read (%s); %s",
-			format.SummarizeNames(unread[0].Name, len(unread)), strings.Join(list, ", "), cmp.Or(AdviceForUnread(unread, readFiles), advice)))
+		notes.Warnf("%s: some files were not read (%s); %s",
+			format.SummarizeNames(unread[0].Name, len(unread)), strings.Join(list, ", "), cmp.Or(AdviceForUnread(unread, readFiles), advice))
 	}
 }

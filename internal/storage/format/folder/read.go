@@ -9,6 +9,7 @@ import (
 	"github.com/shardfeed/shardfeed/internal/base/parallel"
 	"github.com/shardfeed/shardfeed/internal/storage/format"
 	"github.com/shardfeed/shardfeed/internal/storage/format/ipcfile"
+	"github.com/shardfeed/shardfeed/internal/storage/note"
 	"github.com/shardfeed/shardfeed/internal/storage/source"
 )
 
@@ -39,7 +40,7 @@ func (d *folder) splitIntoParts(rows int, sampleAt func(int) sample) (parts []fo
 		}
 		p := format.Part{
 			Name: partSampleAt(0).main.Name, Rows: n, Bytes: max(size, 1), Columns: d.columns,
-			Read: func(ctx context.Context, write func([]format.Column) error) error {
+			Read: func(ctx context.Context, _ note.Sink, write func([]format.Column) error) error {
 				return d.read(ctx, n, partSampleAt, write)
 			},
 			FileOf: func(sampleAt int) (string, int) { return partSampleAt(sampleAt).main.Name, sampleAt },

@@ -14,6 +14,7 @@ import (
 	"github.com/shardfeed/shardfeed/internal/files/clutter"
 	"github.com/shardfeed/shardfeed/internal/storage/format"
 	"github.com/shardfeed/shardfeed/internal/storage/format/array"
+	"github.com/shardfeed/shardfeed/internal/storage/note"
 	"github.com/shardfeed/shardfeed/internal/storage/source"
 )
 
@@ -35,7 +36,7 @@ type zipEntry struct {
 	index   int
 }
 
-func openZips(ctx context.Context, set *format.Set) ([]format.Part, error) {
+func openZips(ctx context.Context, notes note.Sink, set *format.Set) ([]format.Part, error) {
 	archives, err := ListArchives(ctx, set.Files)
 	if err != nil {
 		return nil, err
@@ -44,9 +45,9 @@ func openZips(ctx context.Context, set *format.Set) ([]format.Part, error) {
 	if err != nil {
 		return nil, err
 	} else if len(d.Files) == 0 {
-		return array.NPZ.Open(ctx, set)
+		return array.NPZ.Open(ctx, notes, set)
 	}
-	parts, err := d.open(ctx)
+	parts, err := d.open(ctx, notes)
 	return remapLabels(parts, d.Classes), err
 }
 

@@ -415,10 +415,10 @@ func (f *File) Columns(names []string) ([]Column, error) {
 				"select its fields instead, such as %q",
 				name, ErrUnsupported, all[slices.IndexFunc(all, func(s string) bool { return strings.HasPrefix(s, name+".") })]))
 		case !ok && len(all) > 20:
-			return nil, f.WrapError(fmt.Errorf("the file has no column %q; available columns: %q and %d more",
-				name, all[:20], len(all)-20))
+			return nil, f.WrapError(fmt.Errorf("%w %q; available columns: %q and %d more",
+				fault.ErrNoColumn, name, all[:20], len(all)-20))
 		case !ok:
-			return nil, f.WrapError(fmt.Errorf("the file has no column %q; available columns: %q", name, all))
+			return nil, f.WrapError(fmt.Errorf("%w %q; available columns: %q", fault.ErrNoColumn, name, all))
 		case ambiguous[name]:
 			return nil, f.WrapError(fmt.Errorf("column %q: %w: duplicate column name", name, ErrUnsupported))
 		case chosen[name]:

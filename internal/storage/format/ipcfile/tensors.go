@@ -13,9 +13,6 @@ type Tensor struct {
 	Permutation []int `json:"permutation"` // dimension i of a tensor is dimension Permutation[i] of Shape; nil if they are the same
 }
 
-// TensorCorrection is the reason for format.NoteCorrection if a column of tensors is read.
-const TensorCorrection = "tensors with a declared shape now have that shape, instead of being flat lists"
-
 // maxTensorMetadata is the size limit, in bytes, for the JSON metadata of a tensor extension type.
 const maxTensorMetadata = 4096
 

@@ -14,6 +14,7 @@ import (
 	"github.com/shardfeed/shardfeed/internal/base/lazy"
 	"github.com/shardfeed/shardfeed/internal/storage/format"
 	"github.com/shardfeed/shardfeed/internal/storage/format/text"
+	"github.com/shardfeed/shardfeed/internal/storage/note"
 	"github.com/shardfeed/shardfeed/internal/storage/source"
 )
 
@@ -76,7 +77,7 @@ func newFormat(f format.Format) *format.Format {
 
 var newline = []byte("\n")
 
-func open(ctx context.Context, set *format.Set) ([]format.Part, error) {
+func open(ctx context.Context, notes note.Sink, set *format.Set) ([]format.Part, error) {
 	if set.Orient != "" && !slices.Contains(orients, set.Orient) {
 		return nil, fault.Optionf("invalid Options.Orient %q: must be one of %s", set.Orient, strings.Join(orients, ", "))
 	}
@@ -84,7 +85,7 @@ func open(ctx context.Context, set *format.Set) ([]format.Part, error) {
 		set.Learned.Several = len(set.Files) > 1
 	}
 	isOnlyFile := len(set.Files) == 1 && (set.Shared == nil || !set.Shared.Several)
-	return format.EachFile(func(_ context.Context, in *format.File, set *format.Set) ([]format.Part, error) {
+	return format.EachFile(func(_ context.Context, _ note.Sink, in *format.File, set *format.Set) ([]format.Part, error) {
 		name := format.BareName(in.Name)
 		lines := set.Field == "" && (strings.HasSuffix(name, ".jsonl") || strings.HasSuffix(name, ".ndjson"))
 		f := &file{
@@ -96,7 +97,7 @@ func open(ctx context.Context, set *format.Set) ([]format.Part, error) {
 			trustsIndex:   set.Choice.TrustsIndex,
 		}
 		return []format.Part{{Name: in.Name, Rows: -1, Read: f.read}}, nil
-	})(ctx, set)
+	})(ctx, notes, set)
 }
 
 // objectStart matches the start of an object.
@@ -194,7 +195,7 @@ func (f *file) detectLayout(ctx context.Context, l *text.Lines) (layout fileLayo
 	return layout, warning, s.err
 }
 
-func (f *file) read(ctx context.Context, write func([]format.Column) error) error {
+func (f *file) read(ctx context.Context, notes note.Sink, write func([]format.Column) error) error {
 	l, err := text.Open(ctx, f.File)
 	if err != nil {
 		return err
@@ -217,22 +218,24 @@ func (f *file) read(ctx context.Context, write func([]format.Column) error) erro
 	case startsWithMultilineObject(l.Text) || layout.orient == "row" && !layout.isJSONLines:
 		next = func(ctx context.Context) ([]byte, error) { return nextObject(ctx, l) }
 	}
-	err = f.readRows(ctx, l.Segments(next), write)
+	err = f.readRows(ctx, notes, l.Segments(next), write)
 	if warning == "" {
 		return err
 	} else if err != nil {
 		return fault.Option("Options.Orient", fmt.Errorf("%w (%s)", err, warning))
 	}
-	format.Warn(ctx, f.Name+": "+warning)
+	notes.Warn(f.Name + ": " + warning)
 	return nil
 }
 
-func (f *file) readRows(ctx context.Context, nextSegment func(context.Context) (*text.Segment, error), write func([]format.Column) error) error {
+func (f *file) readRows(
+	ctx context.Context, notes note.Sink, nextSegment func(context.Context) (*text.Segment, error), write func([]format.Column) error,
+) error {
 	if f.mode.Streamed {
-		return text.ParallelDecoder{File: f.Name, Next: nextSegment, Columns: estimateColumns, Decode: f.decodeStreamed, Serial: true}.Read(ctx, write)
+		return text.ParallelDecoder{File: f.Name, Next: nextSegment, Columns: estimateColumns, Decode: f.decodeStreamed, Serial: true}.Read(ctx, notes, write)
 	}
 	if f.needsSequentialRead.Load() {
-		o := f.newDecoder(ctx, f.mode, format.NewRows(f.Name, write))
+		o := f.newDecoder(notes, f.mode, format.NewRows(f.Name, write))
 		for {
 			p, err := nextSegment(ctx)
 			if err == io.EOF {
@@ -240,7 +243,7 @@ func (f *file) readRows(ctx context.Context, nextSegment func(context.Context) (
 			} else if err != nil {
 				return err
 			}
-			if err := o.decodeSegment(ctx, p); err != nil {
+			if err := o.decodeSegment(notes, p); err != nil {
 				return err
 			}
 		}
@@ -249,22 +252,22 @@ func (f *file) readRows(ctx context.Context, nextSegment func(context.Context) (
 	// Reuse decoders for wide rows, where a segment has too few rows to amortize learning the keys.
 	idle := make(chan *Decoder, text.Workers(ctx))
 	reader := text.ParallelDecoder{File: f.Name, Next: nextSegment, Columns: estimateColumns}
-	reader.Decode = func(ctx context.Context, p *text.Segment, rows *format.Rows) error {
+	reader.Decode = func(_ context.Context, notes note.Sink, p *text.Segment, rows *format.Rows) error {
 		var o *Decoder
 		select {
 		case o = <-idle:
 			o.root.reset()
 		default:
-			o = f.newDecoder(ctx, f.mode, rows)
+			o = f.newDecoder(notes, f.mode, rows)
 		}
 		o.rows, o.isPartial = rows, true
-		err := o.decodeSegment(ctx, p)
+		err := o.decodeSegment(notes, p)
 		if err == nil && rows.Width() > manyColumns {
 			idle <- o // never blocks, because there are no more decoders than workers
 		}
 		return err
 	}
-	err := reader.Read(ctx, func(columns []format.Column) error {
+	err := reader.Read(ctx, notes, func(columns []format.Column) error {
 		if !schema.add(columns) {
 			return errIncompatibleRows
 		}
@@ -278,8 +281,8 @@ func (f *file) readRows(ctx context.Context, nextSegment func(context.Context) (
 }
 
 // newDecoder returns a Decoder that warns about empty objects only in the columns that the user requested.
-func (f *file) newDecoder(ctx context.Context, mode format.Mode, rows *format.Rows) *Decoder {
-	o := NewDecoder(ctx, mode, rows)
+func (f *file) newDecoder(notes note.Sink, mode format.Mode, rows *format.Rows) *Decoder {
+	o := NewDecoder(notes, mode, rows)
 	o.wanted = f.wanted
 	return o
 }
@@ -290,7 +293,7 @@ func estimateColumns(p *text.Segment) int { return bytes.Count(p.Record(0), []by
 var errIncompatibleRows = errors.New("cannot combine JSON rows: their keys or value types differ too much")
 
 // decodeSegment decodes each JSON record in p, and appends it to o.rows as one row.
-func (o *Decoder) decodeSegment(ctx context.Context, p *text.Segment) error {
+func (o *Decoder) decodeSegment(notes note.Sink, p *text.Segment) error {
 	defersConflicts := o.isPartial && o.mode.Plan == nil // the caller resolves conflicts between rows
 	for i := range p.Ends {
 		text := bytes.TrimRight(p.Record(i), "\r\n") // so that an error at the end of the record reports the right line
@@ -308,7 +311,7 @@ func (o *Decoder) decodeSegment(ctx context.Context, p *text.Segment) error {
 		} else if defersConflicts && err != errIrregularRow && o.isValidInIsolation(text) {
 			return errIncompatibleRows // the row conflicts with an earlier row, which may be the bad one
 		} else {
-			err = o.rows.Skip(ctx, o.mode, o.rows.ErrAt(p.Lines[i]+bytes.Count(text[:o.pos], newline), err))
+			err = o.rows.Skip(notes, o.mode, o.rows.ErrAt(p.Lines[i]+bytes.Count(text[:o.pos], newline), err))
 		}
 		if err != nil {
 			return err
@@ -320,7 +323,7 @@ func (o *Decoder) decodeSegment(ctx context.Context, p *text.Segment) error {
 // isValidInIsolation reports whether the JSON record text decodes without an error when earlier rows are ignored. It
 // emits no warnings.
 func (o *Decoder) isValidInIsolation(text []byte) bool {
-	return NewDecoder(context.Background(), o.mode, format.NewRows("", nil)).decodeRow(text) == nil
+	return NewDecoder(note.Discard, o.mode, format.NewRows("", nil)).decodeRow(text) == nil
 }
 
 // schemaTracker accumulates the columns and nested object names seen in decoded JSON, to detect conflicts between

@@ -9,6 +9,7 @@ import (
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/storage/format"
+	"github.com/shardfeed/shardfeed/internal/storage/note"
 	"github.com/shardfeed/shardfeed/internal/storagetest/parttest"
 	_ "github.com/shardfeed/shardfeed/internal/testsupport/testenv"
 )
@@ -69,7 +70,7 @@ func FuzzJSON(f *testing.F) {
 	f.Add(strings.Repeat("7", 309))
 	f.Add("[1e999]")
 	f.Fuzz(func(t *testing.T, text string) {
-		o := NewDecoder(t.Context(), format.Mode{}, format.NewRows("", nil))
+		o := NewDecoder(note.Discard, format.Mode{}, format.NewRows("", nil))
 		o.text = []byte(text)
 		got, err := o.appendCompact(nil, 0)
 		if err == nil {

@@ -2,7 +2,6 @@ package json
 
 import (
 	"cmp"
-	"context"
 	"errors"
 	"fmt"
 	"slices"
@@ -12,6 +11,7 @@ import (
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/storage/format"
 	"github.com/shardfeed/shardfeed/internal/storage/format/ipcfile"
+	"github.com/shardfeed/shardfeed/internal/storage/note"
 )
 
 // Decoder decodes JSON objects into the columns of a format.Rows. Nested objects are flattened into dotted column
@@ -84,15 +84,15 @@ func memberColumnName(parent, name string) string {
 const maxDepth = 1000
 
 // NewDecoder returns a Decoder that writes to rows, and reports warnings through ctx.
-func NewDecoder(ctx context.Context, mode format.Mode, rows *format.Rows) *Decoder {
+func NewDecoder(notes note.Sink, mode format.Mode, rows *format.Rows) *Decoder {
 	o := &Decoder{rows: rows, root: member{byName: map[string]int{}}, mode: mode, nested: mode.Nested}
 	o.inferrer, _ = mode.SchemaInference.(*schemaInferrer)
 	o.lenient = mode.Plan != nil
-	o.warn = func(message string) { format.Warn(ctx, o.rows.File()+": "+message) }
+	o.warn = func(message string) { notes.Warn(o.rows.File() + ": " + message) }
 	o.warnEmpty = func(column string) {
 		// With the key in the first clause, the warnings for all keys count as similar, and only a few are shown.
-		format.Warn(ctx, fmt.Sprintf("%s, key %q: an empty object ({}) has no columns, so batches treat the key as absent; "+
-			"if the difference matters, store the object as a JSON string", o.rows.File(), column))
+		notes.Warnf("%s, key %q: an empty object ({}) has no columns, so batches treat the key as absent; "+
+			"if the difference matters, store the object as a JSON string", o.rows.File(), column)
 	}
 	return o
 }

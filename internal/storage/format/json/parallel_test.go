@@ -12,6 +12,7 @@ import (
 	"testing"
 
 	"github.com/shardfeed/shardfeed/internal/storage/format"
+	"github.com/shardfeed/shardfeed/internal/storage/note"
 	"github.com/shardfeed/shardfeed/internal/storage/source"
 )
 
@@ -31,7 +32,7 @@ func generateJSONLines(n int) []string {
 
 // readRows reads the JSON file f, and formats the non-null values of each row as sorted name=value pairs.
 func readRows(t *testing.T, f *file) (rows []string, err error) {
-	err = f.read(t.Context(), func(columns []format.Column) error {
+	err = f.read(t.Context(), note.Discard, func(columns []format.Column) error {
 		for row := range columns[0].Rows {
 			var values []string
 			for _, c := range columns {

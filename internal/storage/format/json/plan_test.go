@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/shardfeed/shardfeed/internal/storage/format"
+	"github.com/shardfeed/shardfeed/internal/storage/note"
 	"github.com/shardfeed/shardfeed/internal/storage/source"
 	"github.com/shardfeed/shardfeed/internal/storagetest/parttest"
 )
@@ -44,12 +45,12 @@ func FuzzJSONPlan(f *testing.F) {
 			return
 		}
 		set.Mode.Plan = plan
-		parts, err := Files().Open(t.Context(), set)
+		parts, err := Files().Open(t.Context(), note.Discard, set)
 		if err != nil {
 			t.Fatal(err)
 		}
 		for err = format.ErrAgain; errors.Is(err, format.ErrAgain); {
-			err = parts[0].Read(t.Context(), func(columns []format.Column) (err error) {
+			err = parts[0].Read(t.Context(), note.Discard, func(columns []format.Column) (err error) {
 				for _, c := range columns {
 					err = errors.Join(err, parttest.Check(c, columns[0].Rows))
 				}

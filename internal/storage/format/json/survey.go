@@ -12,6 +12,7 @@ import (
 	"github.com/shardfeed/shardfeed/internal/base/parallel"
 	"github.com/shardfeed/shardfeed/internal/platform/memory"
 	"github.com/shardfeed/shardfeed/internal/storage/format"
+	"github.com/shardfeed/shardfeed/internal/storage/note"
 )
 
 // schemaInferrer collects the keys and value types of all JSON in a dataset, in order to build a format.Plan.
@@ -46,9 +47,8 @@ func NewPlan(ctx context.Context, f *format.Format, set format.Set, columns []st
 	if s.filter != nil && f.Name != formatName {
 		s.filter["file_name"] = true // a folder's metadata files always need this column
 	}
-	ctx, _ = format.CollectWarnings(ctx)
 	set.Mode.Plan, set.Mode.SchemaInference = &format.Plan{}, s
-	parts, err := f.Open(ctx, &set)
+	parts, err := f.Open(ctx, note.Discard, &set)
 	if f.Folder && s.numNodes > 0 && !errors.Is(err, format.ErrInColumn) {
 		parts, err = nil, context.Cause(ctx) // Open has already scanned the metadata files, which yield no columns during inference
 	}
@@ -59,7 +59,7 @@ func NewPlan(ctx context.Context, f *format.Format, set format.Set, columns []st
 	err = parallel.For(ctx, len(parts), 8, func(ctx context.Context, i int) error {
 		errs[i] = format.ErrAgain
 		for errors.Is(errs[i], format.ErrAgain) && ctx.Err() == nil {
-			errs[i] = parts[i].Read(ctx, func([]format.Column) error { return nil })
+			errs[i] = parts[i].Read(ctx, note.Discard, func([]format.Column) error { return nil })
 		}
 		if errors.Is(errs[i], errTooManyKeys) || errors.Is(errs[i], memory.ErrInsufficient) {
 			return errs[i]

@@ -1,7 +1,6 @@
 package mds
 
 import (
-	"context"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -12,6 +11,7 @@ import (
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/storage/format"
+	"github.com/shardfeed/shardfeed/internal/storage/note"
 )
 
 // column describes one column of an MDS shard.
@@ -65,7 +65,7 @@ func (c column) hasDynamicType() bool {
 
 // decode converts one stored value of the column to a value for format.Rows.Set. It does not handle the json
 // encoding.
-func (c column) decode(ctx context.Context, data []byte) (any, error) {
+func (c column) decode(notes note.Sink, data []byte) (any, error) {
 	switch c.encoding {
 	case "bytes", "jpeg", "png":
 		if c.isImage || c.encoding != "bytes" {
@@ -86,8 +86,8 @@ func (c column) decode(ctx context.Context, data []byte) (any, error) {
 	case "str_float", "str_decimal":
 		x, err := strconv.ParseFloat(string(data), 64)
 		if err == nil && c.encoding == "str_decimal" && significantDigits(string(data)) != significantDigits(strconv.FormatFloat(x, 'E', -1, 64)) {
-			format.Warn(ctx, fmt.Sprintf("column %q: decimals are rounded to float64; "+
-				"write the column with the str encoding to keep all digits", c.name))
+			notes.Warnf("column %q: decimals are rounded to float64; "+
+				"write the column with the str encoding to keep all digits", c.name)
 		}
 		return x, err
 	case "pil":

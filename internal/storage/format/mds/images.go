@@ -12,6 +12,7 @@ import (
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/storage/format"
+	"github.com/shardfeed/shardfeed/internal/storage/note"
 )
 
 // pilModes maps each Pillow image mode to the element type and shape of one pixel.
@@ -96,7 +97,7 @@ func pilToPNG(data []byte) (format.Image, error) {
 // imageShapesDiffer reports whether the images in the named "pil" column differ in width or channel count, so that
 // they cannot form a tensor column. It scans about the first 256 MiB of the dataset. It ignores errors, which are
 // reported later when the rows are read.
-func (s *shard) imageShapesDiffer(ctx context.Context, name string) bool {
+func (s *shard) imageShapesDiffer(ctx context.Context, notes note.Sink, name string) bool {
 	shards, differ := []*shard{s}, false
 	index, err := s.file.Sibling(ctx, "index.json")
 	if err == nil {
@@ -114,7 +115,7 @@ func (s *shard) imageShapesDiffer(ctx context.Context, name string) bool {
 			break
 		}
 		size += next.Raw.Bytes
-		_ = next.eachRow(ctx, next.Samples, func(row []byte) error {
+		_ = next.eachRow(ctx, notes, next.Samples, func(row []byte) error {
 			return next.eachValue(row, func(c column, data []byte) error {
 				if c.name != name {
 					return nil

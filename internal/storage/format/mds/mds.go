@@ -9,6 +9,7 @@ import (
 	"github.com/shardfeed/shardfeed/internal/storage/format"
 	"github.com/shardfeed/shardfeed/internal/storage/format/ipcfile"
 	"github.com/shardfeed/shardfeed/internal/storage/format/json"
+	"github.com/shardfeed/shardfeed/internal/storage/note"
 	"github.com/shardfeed/shardfeed/internal/storage/source"
 )
 
@@ -30,7 +31,7 @@ var Format = &format.Format{
 	OnlyJSONNests: true,
 }
 
-func open(ctx context.Context, set *format.Set) (parts []format.Part, err error) {
+func open(ctx context.Context, notes note.Sink, set *format.Set) (parts []format.Part, err error) {
 	indexes, err := readIndexes(ctx, set)
 	if err != nil {
 		return nil, err
@@ -51,7 +52,7 @@ func open(ctx context.Context, set *format.Set) (parts []format.Part, err error)
 				return nil, err
 			}
 			if first == nil && s.Samples > 0 {
-				if first, err = columnsForIndex(ctx, set, nth, s); err != nil {
+				if first, err = columnsForIndex(ctx, notes, set, nth, s); err != nil {
 					return nil, err
 				}
 				nth++
@@ -67,7 +68,7 @@ func open(ctx context.Context, set *format.Set) (parts []format.Part, err error)
 		}
 	}
 	if unlisted := format.FilterByName(set.Files, func(name string) bool { return !listed[name] && !isIndex(name) }); unlisted != nil {
-		format.Warn(ctx, format.SummarizeNames(unlisted[0].Name, len(unlisted))+": skipping files that are not listed in the "+
+		notes.Warn(format.SummarizeNames(unlisted[0].Name, len(unlisted)) + ": skipping files that are not listed in the " +
 			"MDS dataset's top-level index.json; to include shards from subdirectories, merge their index.json files into it")
 	}
 	return parts, nil
@@ -75,7 +76,7 @@ func open(ctx context.Context, set *format.Set) (parts []format.Part, err error)
 
 // columnsForIndex returns the columns of the nth non-empty index.json, inferred from the first row of shard. If
 // s.Shared already lists the image columns, it returns only those, without reading the shard.
-func columnsForIndex(ctx context.Context, s *format.Set, nth int, shard *shard) ([]format.Column, error) {
+func columnsForIndex(ctx context.Context, notes note.Sink, s *format.Set, nth int, shard *shard) ([]format.Column, error) {
 	if s.Shared != nil && nth < len(s.Shared.MDSImages) {
 		columns := []format.Column{}
 		for _, name := range s.Shared.MDSImages[nth] {
@@ -83,7 +84,7 @@ func columnsForIndex(ctx context.Context, s *format.Set, nth int, shard *shard) 
 		}
 		return columns, nil
 	}
-	columns, err := shard.inferColumns(ctx)
+	columns, err := shard.inferColumns(ctx, notes)
 	if s.Learned != nil {
 		names := []string{}
 		for _, c := range columns {

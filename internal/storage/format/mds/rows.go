@@ -17,23 +17,24 @@ import (
 	"github.com/shardfeed/shardfeed/internal/storage/format"
 	"github.com/shardfeed/shardfeed/internal/storage/format/ipcfile"
 	"github.com/shardfeed/shardfeed/internal/storage/format/json"
+	"github.com/shardfeed/shardfeed/internal/storage/note"
 )
 
 // hashes lists the checksum algorithms that are verified for shards. Other algorithms in index.json are ignored.
 var hashes = map[string]func() hash.Hash{"md5": md5.New, "sha1": sha1.New, "sha256": sha256.New, "sha512": sha512.New}
 
 // inferColumns infers the column types from the shard's first row, and warns about unsupported encodings.
-func (s *shard) inferColumns(ctx context.Context) (columns []format.Column, err error) {
+func (s *shard) inferColumns(ctx context.Context, notes note.Sink) (columns []format.Column, err error) {
 	for i, c := range s.columns {
 		if c.isOpaque() {
-			format.Warn(ctx, fmt.Sprintf("column %q has unsupported encoding %s; its values are returned as raw bytes",
-				c.name, c.encoding))
+			notes.Warnf("column %q has unsupported encoding %s; its values are returned as raw bytes",
+				c.name, c.encoding)
 		}
 		if c.encoding == "pil" {
-			s.columns[i].isImage = s.imageShapesDiffer(ctx, c.name)
+			s.columns[i].isImage = s.imageShapesDiffer(ctx, notes, c.name)
 		}
 	}
-	err = s.readRows(ctx, 1, func(rows []format.Column) error {
+	err = s.readRows(ctx, notes, 1, func(rows []format.Column) error {
 		for _, c := range rows {
 			if c.Kind == ipcfile.Bytes && format.IsImage(c.Data) {
 				c.Kind = ipcfile.Image
@@ -45,27 +46,27 @@ func (s *shard) inferColumns(ctx context.Context) (columns []format.Column, err 
 	return columns, err
 }
 
-func (s *shard) read(ctx context.Context, write func([]format.Column) error) error {
-	return s.readRows(ctx, s.Samples, write)
+func (s *shard) read(ctx context.Context, notes note.Sink, write func([]format.Column) error) error {
+	return s.readRows(ctx, notes, s.Samples, write)
 }
 
 // readRows decodes the first n rows of the shard, and passes them to write in blocks.
-func (s *shard) readRows(ctx context.Context, n int, write func([]format.Column) error) error {
+func (s *shard) readRows(ctx context.Context, notes note.Sink, n int, write func([]format.Column) error) error {
 	bad := format.ColumnErrors{}
 	rows := format.NewRows(s.file.Name, bad.WrapWrite(write))
 	rows.TrackColumnKeys()
-	objects := json.NewDecoder(ctx, s.mode, rows)
+	objects := json.NewDecoder(notes, s.mode, rows)
 	set := func(c column, data []byte) error {
 		if c.encoding == "json" {
 			return objects.SetMember(c.name, data)
 		}
-		value, err := c.decode(ctx, data)
+		value, err := c.decode(notes, data)
 		if err != nil {
 			return err
 		}
 		return rows.Set(c.name, value)
 	}
-	err := s.eachRow(ctx, n, func(row []byte) error {
+	err := s.eachRow(ctx, notes, n, func(row []byte) error {
 		err := s.eachValue(row, func(c column, data []byte) error {
 			if err := set(c, data); err != nil {
 				return bad.Add(s.mode, rows, c.name, fmt.Errorf("column %q: %w", c.name, err))
@@ -88,7 +89,7 @@ func (s *shard) readRows(ctx context.Context, n int, write func([]format.Column)
 //
 // A shard starts with the row count, the start offset of each row and the end offset of the last row, all as uint32
 // values.
-func (s *shard) eachRow(ctx context.Context, n int, use func(row []byte) error) error {
+func (s *shard) eachRow(ctx context.Context, notes note.Sink, n int, use func(row []byte) error) error {
 	file, err := s.file.OpenSequential(ctx)
 	if err != nil {
 		return err
@@ -140,7 +141,7 @@ func (s *shard) eachRow(ctx context.Context, n int, use func(row []byte) error) 
 			return s.file.Err(format.ExplainEOF(err))
 		}
 		if s.Raw.Bytes > 0 {
-			format.CompareSize(ctx, s.file.Name, offset(n+1)+rest, "index.json", s.Raw.Bytes)
+			format.CompareSize(notes, s.file.Name, offset(n+1)+rest, "index.json", s.Raw.Bytes)
 		}
 		for name, sum := range sums {
 			if hex.EncodeToString(sum.Sum(nil)) != s.Raw.Hashes[name] {

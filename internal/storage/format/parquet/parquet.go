@@ -15,6 +15,7 @@ import (
 	"github.com/shardfeed/shardfeed/internal/storage/format"
 	arrowfile "github.com/shardfeed/shardfeed/internal/storage/format/arrow"
 	"github.com/shardfeed/shardfeed/internal/storage/format/ipcfile"
+	"github.com/shardfeed/shardfeed/internal/storage/note"
 	"github.com/shardfeed/shardfeed/internal/storage/source"
 )
 
@@ -36,12 +37,12 @@ var Format = &format.Format{
 	RichTypes:     true,
 }
 
-func openAll(ctx context.Context, set *format.Set) ([]format.Part, error) {
-	return format.EachFile(format.FooterParser(parse).Open)(ctx, set)
+func openAll(ctx context.Context, notes note.Sink, set *format.Set) ([]format.Part, error) {
+	return format.EachFile(format.FooterParser(parse).Open)(ctx, notes, set)
 }
 
 // parse is the format.FooterParser for Parquet files.
-func parse(ctx context.Context, in *format.File, set *format.Set) (parts []format.Part, size int, err error) {
+func parse(ctx context.Context, notes note.Sink, in *format.File, set *format.Set) (parts []format.Part, size int, err error) {
 	var acquired int64
 	defer func() { bytesInProgress.Release(acquired) }()
 	footer, plain, err := readFooter(ctx, in, func(length int64) error {
@@ -55,7 +56,7 @@ func parse(ctx context.Context, in *format.File, set *format.Set) (parts []forma
 	if err != nil {
 		return nil, 0, err
 	}
-	parts, err = newParts(ctx, in, set, footer, plain)
+	parts, err = newParts(ctx, notes, in, set, footer, plain)
 	return parts, footer.parsedSize(), err
 }
 
@@ -66,7 +67,7 @@ const maxBytesInProgress = 128 << 10
 var bytesInProgress = semaphore.NewWeighted(maxBytesInProgress)
 
 // newParts returns a part for each row group of a file. The parts retain footer. For plain, see readFooter.
-func newParts(ctx context.Context, in *format.File, set *format.Set, footer *file, plain bool) ([]format.Part, error) {
+func newParts(ctx context.Context, notes note.Sink, in *format.File, set *format.Set, footer *file, plain bool) ([]format.Part, error) {
 	if len(footer.fields) == 0 && footer.meta.NumRows == 0 { // pandas writes such a file for an empty DataFrame
 		return nil, nil
 	} else if len(footer.fields) == 0 {
@@ -121,7 +122,7 @@ func newParts(ctx context.Context, in *format.File, set *format.Set, footer *fil
 	t.HasInt96 = slices.ContainsFunc(footer.leaves, (*leaf).isInt96)
 	footer.restoreTimeZones(set.Mode.Whole)
 	t.OriginalSchema, _ = arrowfile.Schema(stored) // the schema may be missing, or use newer types
-	parts, err := t.Parts(ctx, footer.schema, hints)
+	parts, err := t.Parts(ctx, notes, footer.schema, hints)
 	rejectVariants(in, parts, footer.variants())
 	return parts, err
 }

@@ -13,6 +13,7 @@ import (
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/storage/format"
+	"github.com/shardfeed/shardfeed/internal/storage/note"
 	"github.com/shardfeed/shardfeed/internal/storagetest/parttest"
 	_ "github.com/shardfeed/shardfeed/internal/testsupport/testenv"
 )
@@ -136,7 +137,7 @@ func TestParquetReadsDoNotShareBuffers(t *testing.T) {
 	}
 	next := int64(0)
 	for _, p := range parts {
-		err := p.Read(t.Context(), func(columns []format.Column) error {
+		err := p.Read(t.Context(), note.Discard, func(columns []format.Column) error {
 			for range 10 {
 				if _, err := parttest.ReadAll(parts); err != nil {
 					return err

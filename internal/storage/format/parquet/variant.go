@@ -10,6 +10,7 @@ import (
 
 	"github.com/shardfeed/shardfeed/internal/base/fault"
 	"github.com/shardfeed/shardfeed/internal/storage/format"
+	"github.com/shardfeed/shardfeed/internal/storage/note"
 )
 
 // A VARIANT holds a value of any type in a binary encoding, which this package does not decode. The struct that
@@ -92,8 +93,8 @@ func rejectVariants(in *format.File, parts []format.Part, variants []fieldPath) 
 		for k, cause := range causes {
 			p.Columns[k].Fault = cause.Error()
 		}
-		parts[i].Read = func(ctx context.Context, write func([]format.Column) error) error {
-			return p.Read(ctx, func(columns []format.Column) error {
+		parts[i].Read = func(ctx context.Context, notes note.Sink, write func([]format.Column) error) error {
+			return p.Read(ctx, notes, func(columns []format.Column) error {
 				for k, cause := range causes {
 					columns[k] = format.UnreadableColumn(columns[k].Name, columns[k].Rows, cause)
 				}

@@ -10,6 +10,7 @@ import (
 
 	"github.com/shardfeed/shardfeed/internal/storage/format"
 	"github.com/shardfeed/shardfeed/internal/storage/format/ipcfile"
+	"github.com/shardfeed/shardfeed/internal/storage/note"
 	"github.com/shardfeed/shardfeed/internal/storage/source"
 )
 
@@ -44,12 +45,12 @@ func TestOnlyColumnsWithAVariantAreUnreadable(t *testing.T) {
 	} {
 		set := &format.Set{Files: files, Mode: format.Mode{Whole: ipcfile.Whole{All: c.whole}}}
 		set.Wanted = c.wanted
-		parts, err := Format.Parts(t.Context(), set)
+		parts, err := Format.Parts(t.Context(), note.Discard, set)
 		if err != nil {
 			t.Fatal(err)
 		}
 		var unreadable []string
-		err = parts[0].Read(t.Context(), func(columns []format.Column) error {
+		err = parts[0].Read(t.Context(), note.Discard, func(columns []format.Column) error {
 			for _, column := range columns {
 				if c.wanted.Has(column.Name) && strings.Contains(column.Fault, "VARIANT") {
 					unreadable = append(unreadable, column.Name)

@@ -13,6 +13,7 @@ import (
 	"github.com/shardfeed/shardfeed/internal/base/fault"
 	"github.com/shardfeed/shardfeed/internal/storage/format"
 	"github.com/shardfeed/shardfeed/internal/storage/format/ipcfile"
+	"github.com/shardfeed/shardfeed/internal/storage/note"
 )
 
 // Options specifies which columns to convert. The type and field names are part of stored keys, and must not change.
@@ -87,8 +88,8 @@ type Retyper struct {
 func (t Retyper) Part(p format.Part) format.Part {
 	read, typed := p.Read, p.Typed
 	p.Columns = t.Columns(p.Columns)
-	p.Read = func(ctx context.Context, write func([]format.Column) error) error {
-		return read(ctx, func(columns []format.Column) error { return write(t.Columns(columns)) })
+	p.Read = func(ctx context.Context, notes note.Sink, write func([]format.Column) error) error {
+		return read(ctx, notes, func(columns []format.Column) error { return write(t.Columns(columns)) })
 	}
 	if typed != nil {
 		p.Typed = func(columns []format.Column) format.Part {

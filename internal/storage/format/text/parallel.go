@@ -12,6 +12,7 @@ import (
 	"github.com/shardfeed/shardfeed/internal/platform/cores"
 	"github.com/shardfeed/shardfeed/internal/storage/format"
 	"github.com/shardfeed/shardfeed/internal/storage/format/ipcfile"
+	"github.com/shardfeed/shardfeed/internal/storage/note"
 )
 
 // Workers returns the maximum number of decoding tasks that a ParallelDecoder runs at a time.
@@ -40,7 +41,7 @@ type ParallelDecoder struct {
 	Columns func(*Segment) int
 	// Decode adds one row for each record of a segment. It is called concurrently, and may receive the same record
 	// more than once.
-	Decode func(context.Context, *Segment, *format.Rows) error
+	Decode func(context.Context, note.Sink, *Segment, *format.Rows) error
 	// Serial delays decoding a block until the previous block has been written, as format.Mode.Streamed requires. It
 	// does not change the blocks.
 	Serial bool
@@ -62,9 +63,9 @@ type block struct {
 
 // Read decodes the file, and passes its blocks of rows to write, in order. If there are several errors, it returns
 // the earliest one in the file.
-func (r ParallelDecoder) Read(ctx context.Context, write func([]format.Column) error) error {
+func (r ParallelDecoder) Read(ctx context.Context, notes note.Sink, write func([]format.Column) error) error {
 	if r.Serial {
-		return r.readSerially(ctx, write)
+		return r.readSerially(ctx, notes, write)
 	}
 	memory := memoryLimiter.Get(ctx)
 	tasks := make(chan *decodeTask, Workers(ctx))
@@ -75,7 +76,7 @@ func (r ParallelDecoder) Read(ctx context.Context, write func([]format.Column) e
 			t.wait(memory)
 		}
 	}()
-	go r.startTasks(ctx, memory, tasks)
+	go r.startTasks(ctx, notes, memory, tasks)
 	for t := range tasks {
 		t.wait(memory)
 		for _, b := range t.blocks {
@@ -94,10 +95,10 @@ func (r ParallelDecoder) Read(ctx context.Context, write func([]format.Column) e
 	return nil
 }
 
-func (r ParallelDecoder) readSerially(ctx context.Context, write func([]format.Column) error) error {
+func (r ParallelDecoder) readSerially(ctx context.Context, notes note.Sink, write func([]format.Column) error) error {
 	for {
 		segments, readErr := r.readBlockSegments(ctx)
-		blocks, err := r.decodeAll(ctx, segments)
+		blocks, err := r.decodeAll(ctx, notes, segments)
 		for _, b := range blocks {
 			if err := write(b.columns); err != nil {
 				return err
@@ -119,7 +120,7 @@ func (t *decodeTask) wait(memory *semaphore.Weighted) {
 
 // startTasks reads the file, starts a decoding goroutine for each block, and sends the tasks to the channel in file
 // order. The last task carries the error from r.Next, which is normally io.EOF.
-func (r ParallelDecoder) startTasks(ctx context.Context, memory *semaphore.Weighted, tasks chan<- *decodeTask) {
+func (r ParallelDecoder) startTasks(ctx context.Context, notes note.Sink, memory *semaphore.Weighted, tasks chan<- *decodeTask) {
 	defer close(tasks)
 	for weight := 1; ; {
 		t := &decodeTask{weight: int64(weight), done: make(chan struct{})}
@@ -132,7 +133,7 @@ func (r ParallelDecoder) startTasks(ctx context.Context, memory *semaphore.Weigh
 		go func() {
 			defer close(t.done)
 			var err error
-			t.blocks, err = r.decodeAll(ctx, segments)
+			t.blocks, err = r.decodeAll(ctx, notes, segments)
 			t.err = cmp.Or(err, readErr)
 		}()
 		if readErr != nil {
@@ -160,17 +161,17 @@ func (r ParallelDecoder) readBlockSegments(ctx context.Context) (segments []*Seg
 
 // decodeAll decodes the text segments into a single block if possible, and otherwise into one block per segment. It
 // returns the segments to their pool.
-func (r ParallelDecoder) decodeAll(ctx context.Context, segments []*Segment) (blocks []block, err error) {
+func (r ParallelDecoder) decodeAll(ctx context.Context, notes note.Sink, segments []*Segment) (blocks []block, err error) {
 	defer func() {
 		for _, p := range segments {
 			segmentPool.Put(p)
 		}
 	}()
-	if b, ok := r.decodeJoined(ctx, segments); ok {
+	if b, ok := r.decodeJoined(ctx, notes, segments); ok {
 		return []block{b}, nil
 	}
 	for _, p := range segments {
-		b, err := r.decode(ctx, p)
+		b, err := r.decode(ctx, notes, p)
 		if err != nil {
 			return blocks, err
 		}
@@ -184,13 +185,13 @@ func (r ParallelDecoder) decodeAll(ctx context.Context, segments []*Segment) (bl
 // decodeJoined concatenates several text segments, and decodes them into one block. It returns false if they must be
 // decoded separately, for example because a row is invalid. The handling of an invalid row can depend on the other
 // rows in its segment, and joining must not change it.
-func (r ParallelDecoder) decodeJoined(ctx context.Context, segments []*Segment) (b block, ok bool) {
+func (r ParallelDecoder) decodeJoined(ctx context.Context, notes note.Sink, segments []*Segment) (b block, ok bool) {
 	if len(segments) < 2 {
 		return block{}, false
 	}
 	all := joinSegments(segments)
 	defer segmentPool.Put(all)
-	b, err := r.decode(ctx, all)
+	b, err := r.decode(ctx, notes, all)
 	if err != nil || b.columns == nil || b.columns[0].Rows < len(all.Ends) {
 		return block{}, false
 	}
@@ -208,10 +209,10 @@ func (r ParallelDecoder) decodeJoined(ctx context.Context, segments []*Segment) 
 	return b, true
 }
 
-func (r ParallelDecoder) decode(ctx context.Context, p *Segment) (block, error) {
+func (r ParallelDecoder) decode(ctx context.Context, notes note.Sink, p *Segment) (block, error) {
 	rows := rowsPool.Get().(*format.Rows)
 	rows.Reset(r.File, p.Row)
-	if err := r.Decode(ctx, p, rows); err != nil {
+	if err := r.Decode(ctx, notes, p, rows); err != nil {
 		return block{}, err
 	}
 	columns, err := rows.Take()

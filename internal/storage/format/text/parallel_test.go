@@ -9,6 +9,7 @@ import (
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/storage/format"
+	"github.com/shardfeed/shardfeed/internal/storage/note"
 	_ "github.com/shardfeed/shardfeed/internal/testsupport/testenv"
 )
 
@@ -49,7 +50,7 @@ func TestParallelDecoderMergesOnlyCleanSegments(t *testing.T) {
 			row += 2
 			return &Segment{[]byte(c.text[row-2 : row]), []int{1, 2}, []int{row - 1, row}, row - 2}, nil
 		}
-		reader.Decode = func(_ context.Context, p *Segment, rows *format.Rows) (err error) {
+		reader.Decode = func(_ context.Context, notes note.Sink, p *Segment, rows *format.Rows) (err error) {
 			for i := range p.Ends {
 				if p.Lines[i] != p.Row+i+1 {
 					t.Errorf("%s: record %d is on line %d", c.text, p.Row+i, p.Lines[i])
@@ -70,7 +71,7 @@ func TestParallelDecoderMergesOnlyCleanSegments(t *testing.T) {
 			return err
 		}
 		var got []written
-		err := reader.Read(t.Context(), func(columns []format.Column) error {
+		err := reader.Read(t.Context(), note.Discard, func(columns []format.Column) error {
 			values := "fault"
 			if columns[0].Fault == "" {
 				values = string(batch.Append[byte](nil, columns[0].Column))

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/shardfeed/shardfeed/internal/files/inflight"
+	"github.com/shardfeed/shardfeed/internal/storage/note"
 )
 
 func TestStalledReadsDoNotBlockOtherPipelines(t *testing.T) {
@@ -25,17 +26,17 @@ func TestStalledReadsDoNotBlockOtherPipelines(t *testing.T) {
 		}}
 		stalled, _ := inflight.With(t.Context())
 		for range Workers(t.Context()) {
-			go stalling.Read(stalled, nil)
+			go stalling.Read(stalled, note.Discard, nil)
 		}
 		synctest.Wait()
 
 		other, _ := inflight.With(t.Context())
-		if err := empty.Read(other, nil); err != nil {
+		if err := empty.Read(other, note.Discard, nil); err != nil {
 			t.Errorf("in another pipeline: %v", err)
 		}
 		same, cancel := context.WithTimeout(stalled, time.Second)
 		defer cancel()
-		if err := empty.Read(same, nil); !errors.Is(err, context.DeadlineExceeded) {
+		if err := empty.Read(same, note.Discard, nil); !errors.Is(err, context.DeadlineExceeded) {
 			t.Errorf("in the same pipeline: %v, want a wait until the deadline", err)
 		}
 	})

@@ -13,6 +13,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/shardfeed/shardfeed/internal/storage/format"
+	"github.com/shardfeed/shardfeed/internal/storage/note"
 )
 
 // Version is the format.Format.Version of this package's format.
@@ -31,18 +32,18 @@ var Format = &format.Format{
 	OnlyJSONNests: true,
 }
 
-func openAll(ctx context.Context, set *format.Set) ([]format.Part, error) {
-	return format.EachFile(open)(ctx, set)
+func openAll(ctx context.Context, notes note.Sink, set *format.Set) ([]format.Part, error) {
+	return format.EachFile(open)(ctx, notes, set)
 }
 
-func open(_ context.Context, in *format.File, set *format.Set) ([]format.Part, error) {
-	read := func(ctx context.Context, write func([]format.Column) error) error {
-		return readLines(ctx, in, set.Mode, write)
+func open(_ context.Context, _ note.Sink, in *format.File, set *format.Set) ([]format.Part, error) {
+	read := func(ctx context.Context, notes note.Sink, write func([]format.Column) error) error {
+		return readLines(ctx, notes, in, set.Mode, write)
 	}
 	return []format.Part{{Rows: -1, Read: read}}, nil
 }
 
-func readLines(ctx context.Context, in *format.File, mode format.Mode, write func([]format.Column) error) error {
+func readLines(ctx context.Context, notes note.Sink, in *format.File, mode format.Mode, write func([]format.Column) error) error {
 	l, err := Open(ctx, in)
 	if err != nil {
 		return err
@@ -61,7 +62,7 @@ func readLines(ctx context.Context, in *format.File, mode format.Mode, write fun
 		}
 		for line := range bytes.SplitSeq(bytes.TrimSuffix(bytes.TrimSuffix(text, newline), []byte("\r")), []byte("\r")) {
 			if !utf8.Valid(line) {
-				err = rows.Skip(ctx, mode, rows.ErrAt(l.Line, encodingError(text)))
+				err = rows.Skip(notes, mode, rows.ErrAt(l.Line, encodingError(text)))
 			} else if err = rows.Set("text", format.Text(line)); err == nil {
 				err = rows.End()
 			}

@@ -15,6 +15,7 @@ import (
 	"github.com/shardfeed/shardfeed/internal/storage/columns/hashcode"
 	"github.com/shardfeed/shardfeed/internal/storage/format"
 	"github.com/shardfeed/shardfeed/internal/storage/format/ipcfile"
+	"github.com/shardfeed/shardfeed/internal/storage/note"
 )
 
 // features is the inferred schema of a TFRecord file. It maps each feature name to the properties of its values.
@@ -61,11 +62,11 @@ func (all features) resolveBlanks(set *format.Set) {
 
 // warnLateText warns if a stream returns text as bytes. late holds the traits of the values that the undecided
 // features have had in file so far.
-func warnLateText(ctx context.Context, file *format.File, late features) {
+func warnLateText(notes note.Sink, file *format.File, late features) {
 	for _, name := range slices.Sorted(maps.Keys(late)) {
 		if t := late[name]; t&hasContent != 0 && t&notText == 0 {
-			format.Warn(ctx, fmt.Sprintf("%s: column %q contains text, but is read as bytes because it is empty in the first rows of the stream; "+
-				"specify the type string in Options.Types, or create an index with shardfeed index and stream that", file.Name, name))
+			notes.Warnf("%s: column %q contains text, but is read as bytes because it is empty in the first rows of the stream; "+
+				"specify the type string in Options.Types, or create an index with shardfeed index and stream that", file.Name, name)
 		}
 	}
 }
@@ -116,7 +117,7 @@ func traitsOf(steps []feature, inSequence bool) (t traits) {
 
 // read decodes all records of file using this schema, and passes them to write in blocks. It returns a
 // *format.TypeError if a feature does not match the schema.
-func (all features) read(ctx context.Context, file *format.File, set *format.Set, write func([]format.Column) error) error {
+func (all features) read(ctx context.Context, notes note.Sink, file *format.File, set *format.Set, write func([]format.Column) error) error {
 	late, faults := features{}, format.ColumnErrors{}
 	write = faults.WrapWrite(write)
 	rows := format.NewRows(file.Name, func(columns []format.Column) error {
@@ -130,7 +131,7 @@ func (all features) read(ctx context.Context, file *format.File, set *format.Set
 				columns[i].Encodings = format.HashedEncodings(nil, n)
 			}
 		}
-		warnLateText(ctx, file, late)
+		warnLateText(notes, file, late)
 		return write(columns)
 	})
 	names := slices.Sorted(maps.Keys(all)) // features are unordered in the file

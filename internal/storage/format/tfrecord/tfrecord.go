@@ -12,6 +12,7 @@ import (
 	"io"
 
 	"github.com/shardfeed/shardfeed/internal/storage/format"
+	"github.com/shardfeed/shardfeed/internal/storage/note"
 )
 
 // Version is the version of this reader's output. See format.Format.Version.
@@ -34,8 +35,8 @@ var Format = &format.Format{
 	Flat:          format.Always,
 }
 
-func openAll(ctx context.Context, set *format.Set) ([]format.Part, error) {
-	return format.EachFile(open)(ctx, set)
+func openAll(ctx context.Context, notes note.Sink, set *format.Set) ([]format.Part, error) {
+	return format.EachFile(open)(ctx, notes, set)
 }
 
 func sniff(head []byte) bool {
@@ -50,9 +51,9 @@ func maskedCRC(data []byte) uint32 {
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-func open(_ context.Context, file *format.File, set *format.Set) ([]format.Part, error) {
+func open(_ context.Context, _ note.Sink, file *format.File, set *format.Set) ([]format.Part, error) {
 	g := &format.TypeInference[features]{
-		Infer: func(ctx context.Context, limit int) (features, error) {
+		Infer: func(ctx context.Context, _ note.Sink, limit int) (features, error) {
 			all, widest := features{}, 0
 			err := eachRecord(ctx, file, limit, func(example []byte) error {
 				n := 0
@@ -71,8 +72,8 @@ func open(_ context.Context, file *format.File, set *format.Set) ([]format.Part,
 			all.resolveBlanks(set)
 			return all, err
 		},
-		ReadRows: func(ctx context.Context, all features, write func([]format.Column) error) error {
-			return all.read(ctx, file, set, write)
+		ReadRows: func(ctx context.Context, notes note.Sink, all features, write func([]format.Column) error) error {
+			return all.read(ctx, notes, file, set, write)
 		},
 		FromColumns: featuresOf,
 		NoRescan:    set.Mode.Streamed,

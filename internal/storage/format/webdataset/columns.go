@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"context"
 	"errors"
-	"fmt"
 	"io"
 	"maps"
 	"path"
@@ -15,6 +14,7 @@ import (
 
 	"github.com/shardfeed/shardfeed/internal/base/lazy"
 	"github.com/shardfeed/shardfeed/internal/storage/format"
+	"github.com/shardfeed/shardfeed/internal/storage/note"
 	"github.com/shardfeed/shardfeed/internal/storage/source"
 )
 
@@ -55,7 +55,7 @@ var integerExt = lazy.Regexp(`^\.(cls2?|class|index|inx|id|count)$`)
 
 // inferColumns infers the column properties from the first non-empty archive. It examines up to 256 files, or about 8
 // MiB.
-func inferColumns(ctx context.Context, files []source.File, choice format.Choice) (*tarColumns, error) {
+func inferColumns(ctx context.Context, notes note.Sink, files []source.File, choice format.Choice) (*tarColumns, error) {
 	c := &tarColumns{primaryColumn: map[mediaGroup]string{}, isImage: map[string]bool{}, isText: map[string]bool{}, isBinary: map[string]bool{}}
 	textVotes := map[string]int{}   // for each column, the number of text values minus the number of integers
 	keys := map[mediaGroup]string{} // the key of the last sample that had a file in each group
@@ -102,7 +102,7 @@ func inferColumns(ctx context.Context, files []source.File, choice format.Choice
 	for i := 0; i < len(files) && count == 0; i++ {
 		// Corruption is reported later, when the rows are read. But a failed download must not change the inferred
 		// columns.
-		if err := forEachMember(source.WithPeeking(ctx), &format.File{File: files[i]}, choice, inspect); err != nil &&
+		if err := forEachMember(source.WithPeeking(ctx), notes, &format.File{File: files[i]}, choice, inspect); err != nil &&
 			err != errStop && source.IsRemote(files[i].Name) {
 			return nil, (&format.File{File: files[i]}).Err(err)
 		}
@@ -113,8 +113,8 @@ func inferColumns(ctx context.Context, files []source.File, choice format.Choice
 	for _, column := range slices.Sorted(maps.Keys(textVotes)) {
 		c.isText[column] = textVotes[column] > 0
 		if c.isText[column] {
-			format.Warn(ctx, fmt.Sprintf("the .%s files do not contain 64-bit integers, so their contents are returned unparsed",
-				column))
+			notes.Warnf("the .%s files do not contain 64-bit integers, so their contents are returned unparsed",
+				column)
 		} else {
 			delete(c.isBinary, column)
 		}
@@ -124,7 +124,7 @@ func inferColumns(ctx context.Context, files []source.File, choice format.Choice
 
 // datasetColumns returns the column properties of the whole dataset. If s covers only a subset of the files, it uses
 // the earlier result in s.Shared. Otherwise it calls inferColumns, and saves the result in s.Learned if that is set.
-func datasetColumns(ctx context.Context, s *format.Set) (*tarColumns, error) {
+func datasetColumns(ctx context.Context, notes note.Sink, s *format.Set) (*tarColumns, error) {
 	if s.Shared != nil {
 		t, primary := s.Shared.Tar, map[mediaGroup]string{}
 		for _, column := range t.Usual {
@@ -132,7 +132,7 @@ func datasetColumns(ctx context.Context, s *format.Set) (*tarColumns, error) {
 		}
 		return &tarColumns{primaryColumn: primary, isImage: t.Images, isText: t.Texts, isBinary: t.Raw, splitKeys: t.SplitKeys}, nil
 	}
-	c, err := inferColumns(ctx, s.Files, s.Choice)
+	c, err := inferColumns(ctx, notes, s.Files, s.Choice)
 	if err == nil && s.Learned != nil {
 		s.Learned.Tar = format.SharedTar{Usual: slices.Sorted(maps.Values(c.primaryColumn)), Images: c.isImage, Texts: c.isText, Raw: c.isBinary}
 		s.Learned.Tar.SplitKeys = c.splitKeys

@@ -13,6 +13,7 @@ import (
 
 	"github.com/shardfeed/shardfeed/internal/files/copyname"
 	"github.com/shardfeed/shardfeed/internal/storage/format"
+	"github.com/shardfeed/shardfeed/internal/storage/note"
 )
 
 const (
@@ -26,13 +27,13 @@ const (
 
 // A suspectedCopy is a set of files that repeat the names and sizes of others.
 type suspectedCopy struct {
-	doubt format.Doubt
+	doubt note.Doubt
 	pairs [][2]*listedFile
 }
 
 // findCopy returns a doubt if a directory of archive, or one of several concatenated archives, has the same contents as
 // another. Otherwise it returns nil.
-func (l *layout) findCopy(ctx context.Context, archive *format.File) (*format.Doubt, error) {
+func (l *layout) findCopy(ctx context.Context, archive *format.File) (*note.Doubt, error) {
 	budget := maxComparedPairs
 	for _, c := range append(l.suspectSegments(), l.suspectDirs()...) {
 		// Small files, such as labels, are often equal by chance.
@@ -101,7 +102,7 @@ func (l *layout) suspectSegments() (suspects []suspectedCopy) {
 	byName := l.byName()
 	for _, files := range segments {
 		if pairs := pairFiles(files, func(name string) *listedFile { return byName[name] }); pairs != nil {
-			suspects = append(suspects, suspectedCopy{pairs: pairs, doubt: format.Doubt{
+			suspects = append(suspects, suspectedCopy{pairs: pairs, doubt: note.Doubt{
 				Cause:  fmt.Sprintf("one of the concatenated archives is a copy of another, so samples such as %q would be read twice", files[0].name),
 				Advice: "concatenate each archive only once",
 			}})
@@ -134,7 +135,7 @@ func (l *layout) suspectDirs() (suspects []suspectedCopy) {
 			checked[original+"\x00"+copied] = true
 			below := slices.DeleteFunc(slices.Clone(l.files), func(f *listedFile) bool { return !strings.HasPrefix(f.name, copied) })
 			if pairs := pairFiles(below, func(name string) *listedFile { return byName[original+name[len(copied):]] }); pairs != nil {
-				suspects = append(suspects, suspectedCopy{pairs: pairs, doubt: format.Doubt{
+				suspects = append(suspects, suspectedCopy{pairs: pairs, doubt: note.Doubt{
 					Cause:  fmt.Sprintf("directory %q is a copy of %q, so its samples would be read twice", copied, cmp.Or(original, "./")),
 					Advice: fmt.Sprintf("remove %q from the archive", copied),
 				}})

@@ -21,7 +21,7 @@
 // are more zeros than a writer's padding. Up to 21 KiB of padding is always accepted. Longer padding is accepted
 // if it matches a tar --blocking-factor of 112, 126, or a power of two up to 65536.
 //
-// These raise a [format.Doubt]:
+// These raise a [note.Doubt]:
 //
 //   - Sample keys name both a training and a held-out split. The keys of each archive are compared with each other,
 //     and with the dataset's first samples, so the result does not depend on which other archives have been read.

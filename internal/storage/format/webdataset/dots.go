@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/shardfeed/shardfeed/internal/storage/format"
+	"github.com/shardfeed/shardfeed/internal/storage/note"
 )
 
 // dottedKeyDetector detects file names such as "no.3 east.png", in which the first dot was meant to be part of the
@@ -57,12 +58,12 @@ func (d *dottedKeyDetector) endSample(columns map[string]bool) {
 	}
 }
 
-// warning returns a warning about the first file whose sample key seems to have been cut short by a dot, or "" if
+// problem describes the first file whose sample key seems to have been cut short by a dot, or "" if
 // there is none. primaryColumn maps each group of interchangeable media extensions to the dataset's column for them.
-func (d *dottedKeyDetector) warning(primaryColumn map[mediaGroup]string) string {
+func (d *dottedKeyDetector) problem(primaryColumn map[mediaGroup]string) string {
 	for _, f := range d.firstFiles {
 		if d.looksAccidental(f, primaryColumn) {
-			return f.describe() + ": " + firstDotAdvice
+			return f.describe()
 		}
 	}
 	return ""
@@ -70,13 +71,13 @@ func (d *dottedKeyDetector) warning(primaryColumn map[mediaGroup]string) string 
 
 // doubt is like warning, but needs more evidence: the file's column must be rare, and never accompany an ordinary one. It
 // returns nil if there is no such file.
-func (d *dottedKeyDetector) doubt(primaryColumn map[mediaGroup]string) *format.Doubt {
+func (d *dottedKeyDetector) doubt(primaryColumn map[mediaGroup]string) *note.Doubt {
 	for _, f := range d.firstFiles {
 		isRare := d.counts[f.column] <= max(1, d.counts[f.lastExt()])
 		if isRare && !d.hasPlainPartner[f.column] && d.looksAccidental(f, primaryColumn) {
-			return &format.Doubt{
+			return &note.Doubt{
 				Cause:  f.describe(),
-				Advice: "if the archive is not a WebDataset, unpack it and open the directory; otherwise, " + firstDotAdvice,
+				Advice: "if the archive is not a WebDataset, unpack it and open the directory; otherwise, " + note.FirstDotAdvice,
 			}
 		}
 	}

@@ -11,6 +11,7 @@ import (
 	"strings"
 
 	"github.com/shardfeed/shardfeed/internal/storage/format"
+	"github.com/shardfeed/shardfeed/internal/storage/note"
 	"github.com/shardfeed/shardfeed/internal/storage/source"
 )
 
@@ -65,7 +66,7 @@ func (l *layout) byDir() (files map[string][]*listedFile, dirs []string) {
 
 // findSeparatedSamples returns a doubt if two directories seem to hold different parts of the same samples, and otherwise
 // nil.
-func (l *layout) findSeparatedSamples() *format.Doubt {
+func (l *layout) findSeparatedSamples() *note.Doubt {
 	files, dirs := l.byDir()
 	if len(dirs) < 2 {
 		return nil
@@ -77,7 +78,7 @@ func (l *layout) findSeparatedSamples() *format.Doubt {
 	if !found {
 		return nil
 	}
-	return &format.Doubt{
+	return &note.Doubt{
 		Cause: fmt.Sprintf("the files in %q and %q seem to belong to the same samples, but would be read as separate rows",
 			cmp.Or(a, "./"), cmp.Or(b, "./")),
 		Advice: "to group files into one sample, put them in one directory with the same name up to the first dot (7.jpg, 7.txt, 7.mask.png)",

@@ -2,11 +2,11 @@ package webdataset
 
 import (
 	"archive/tar"
-	"context"
 	"path"
 	"strings"
 
-	"github.com/shardfeed/shardfeed/internal/storage/format"
+	"github.com/shardfeed/shardfeed/internal/rows/correction"
+	"github.com/shardfeed/shardfeed/internal/storage/note"
 )
 
 // maxLinkDepth limits how many symbolic links one name may pass through, since links can form a cycle.
@@ -14,12 +14,12 @@ const maxLinkDepth = 40
 
 // resolveLinks turns each link in members into the file or directory that it refers to. A link stays a link if its target
 // is not in the archive.
-func resolveLinks(ctx context.Context, members []tarMember) {
+func resolveLinks(notes note.Sink, members []tarMember) {
 	byName := make(map[string]*tarMember, len(members))
 	follow := func(link, target *tarMember) {
 		link.kind, link.offset, link.size, link.target = target.kind, target.offset, target.size, target.target
 		if link.key != "" && link.isFile() {
-			format.NoteCorrection(ctx, "links in a tar archive are now read")
+			notes.Correct(correction.TarLinks)
 		} else if link.kind == tar.TypeDir {
 			link.key = ""
 		}

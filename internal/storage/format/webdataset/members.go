@@ -13,7 +13,9 @@ import (
 
 	"github.com/shardfeed/shardfeed/internal/base/lazy"
 	"github.com/shardfeed/shardfeed/internal/files/clutter"
+	"github.com/shardfeed/shardfeed/internal/rows/correction"
 	"github.com/shardfeed/shardfeed/internal/storage/format"
+	"github.com/shardfeed/shardfeed/internal/storage/note"
 	"github.com/shardfeed/shardfeed/internal/storage/source"
 )
 
@@ -60,19 +62,19 @@ var (
 )
 
 // forEachMember calls visit for each entry of the tar archive, in archive order.
-func forEachMember(ctx context.Context, file *format.File, choice format.Choice, visit func(tarMember) error) error {
+func forEachMember(ctx context.Context, notes note.Sink, file *format.File, choice format.Choice, visit func(tarMember) error) error {
 	in, err := file.OpenSequential(ctx)
 	if err != nil {
 		return err
 	}
 	defer in.Close()
-	return walkTar(ctx, file, choice, in.(io.ReadSeeker), visit)
+	return walkTar(ctx, notes, file, choice, in.(io.ReadSeeker), visit)
 }
 
 // forEachResolvedMember is like forEachMember, but gives each link the contents of its target, and each caption its key.
 // If groupsByKey is set, it visits the files of a sample together, and orders the samples by the position of their first
 // file. It needs random access, so it copies a compressed or remote archive to a temporary file.
-func forEachResolvedMember(ctx context.Context, file *format.File, choice format.Choice, groupsByKey bool, visit func(tarMember) error) error {
+func forEachResolvedMember(ctx context.Context, notes note.Sink, file *format.File, choice format.Choice, groupsByKey bool, visit func(tarMember) error) error {
 	in, err := file.OpenSequential(ctx)
 	if err != nil {
 		return err
@@ -93,7 +95,7 @@ func forEachResolvedMember(ctx context.Context, file *format.File, choice format
 	defer r.Close()
 	var members []tarMember
 	isKey := map[string]bool{}
-	err = walkTar(ctx, file, choice, io.NewSectionReader(r, 0, size), func(m tarMember) error {
+	err = walkTar(ctx, notes, file, choice, io.NewSectionReader(r, 0, size), func(m tarMember) error {
 		members, isKey[m.key] = append(members, m), true
 		return nil
 	})
@@ -108,7 +110,7 @@ func forEachResolvedMember(ctx context.Context, file *format.File, choice format
 		}
 		first[m.key] = cmp.Or(first[m.key], i+1)
 	}
-	resolveLinks(ctx, members)
+	resolveLinks(notes, members)
 	if groupsByKey {
 		slices.SortStableFunc(members, func(a, b tarMember) int { return first[a.key] - first[b.key] })
 	}
@@ -131,7 +133,7 @@ func forEachResolvedMember(ctx context.Context, file *format.File, choice format
 // walkTar calls visit for each entry of archive, and of any archives that were appended to it. It reads to the end of
 // the input, so that any trailing checksum is verified. For an old index, it visits only what that has counted: the
 // first archive's regular files with an extension, including clutter.
-func walkTar(ctx context.Context, file *format.File, choice format.Choice, archive io.ReadSeeker, visit func(tarMember) error) error {
+func walkTar(ctx context.Context, notes note.Sink, file *format.File, choice format.Choice, archive io.ReadSeeker, visit func(tarMember) error) error {
 	in := &positionReader{ReadSeeker: archive}
 	_, err := in.Seek(0, io.SeekCurrent)
 	isSeekable, files := err == nil, tar.NewReader(in)
@@ -163,7 +165,7 @@ func walkTar(ctx context.Context, file *format.File, choice format.Choice, archi
 			m.offset = -1
 		}
 		if !choice.TrustsIndex {
-			m.assignToSample(ctx)
+			m.assignToSample(notes)
 		} else if m.key, m.column = splitMemberName(m.name); m.key == "" || m.kind != tar.TypeReg {
 			continue
 		}
@@ -183,7 +185,7 @@ func splitMemberName(name string) (key, column string) {
 }
 
 // assignToSample sets m.column, and m.key or m.captionKey, unless m belongs to no sample.
-func (m *tarMember) assignToSample(ctx context.Context) {
+func (m *tarMember) assignToSample(notes note.Sink) {
 	key, column := splitMemberName(m.name)
 	if key == "" || !m.isFile() && !m.isLink() {
 		return
@@ -192,14 +194,14 @@ func (m *tarMember) assignToSample(ctx context.Context) {
 		m.captionKey, m.column = key, column
 		return
 	} else if found.Kind != "" {
-		m.noteClutter(ctx)
+		m.noteClutter(notes)
 		return
 	}
 	m.key, m.column = key, column
 	if m.segment > 0 {
-		format.NoteCorrection(ctx, "concatenated tar archives are now read to their end")
+		notes.Correct(correction.ConcatenatedTars)
 	} else if m.kind == tar.TypeGNUSparse {
-		format.NoteCorrection(ctx, "sparse files in a tar archive are now read")
+		notes.Correct(correction.SparseTarFiles)
 	}
 }
 

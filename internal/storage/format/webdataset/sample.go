@@ -3,7 +3,6 @@ package webdataset
 import (
 	"bytes"
 	"compress/gzip"
-	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -17,6 +16,7 @@ import (
 	"github.com/shardfeed/shardfeed/internal/storage/format/array"
 	"github.com/shardfeed/shardfeed/internal/storage/format/ipcfile"
 	"github.com/shardfeed/shardfeed/internal/storage/format/json"
+	"github.com/shardfeed/shardfeed/internal/storage/note"
 )
 
 // sampleBuilder builds one row from the files of a WebDataset sample.
@@ -69,11 +69,11 @@ func (s *sampleBuilder) addFile(m tarMember) error {
 
 // finish stores the files that addFile has buffered, and completes the row. A buffered file goes into the dataset's
 // primary column for its media type if the sample has no file for that column.
-func (s *sampleBuilder) finish(ctx context.Context) error {
+func (s *sampleBuilder) finish(notes note.Sink) error {
 	for _, m := range s.pending {
 		if primary := s.primaryColumn[mediaGroupOf(m.column)]; !s.hasColumn[primary] {
-			format.Warn(ctx, fmt.Sprintf("for samples without a .%s file, the .%s file is read into column %[1]q instead",
-				primary, m.column))
+			notes.Warnf("for samples without a .%s file, the .%s file is read into column %[1]q instead",
+				primary, m.column)
 			m.column, s.hasColumn[primary] = primary, true
 		}
 		if err := s.setColumn(m); err != nil {

@@ -3,13 +3,13 @@ package webdataset
 import (
 	"archive/tar"
 	"cmp"
-	"context"
 	"fmt"
 	"path"
 	"strings"
 
 	"github.com/shardfeed/shardfeed/internal/files/clutter"
 	"github.com/shardfeed/shardfeed/internal/storage/format"
+	"github.com/shardfeed/shardfeed/internal/storage/note"
 )
 
 // skippedMembers records the members of an archive that are not read, although they may be data.
@@ -33,16 +33,16 @@ func (s *skippedMembers) add(m tarMember) {
 }
 
 // doubt returns a doubt if some members stand for files that the archive lacks, and otherwise nil.
-func (s *skippedMembers) doubt() *format.Doubt {
+func (s *skippedMembers) doubt() *note.Doubt {
 	switch {
 	case s.brokenLinks != nil:
-		return &format.Doubt{
+		return &note.Doubt{
 			Cause:  "samples are missing or incomplete, because links refer to files outside the archive",
 			Files:  s.brokenLinks,
 			Advice: "recreate the archive with tar --dereference",
 		}
 	case s.placeholders != nil:
-		return &format.Doubt{
+		return &note.Doubt{
 			Cause:  "samples are missing or incomplete, because the archive contains " + string(clutter.Placeholder),
 			Files:  s.placeholders,
 			Advice: "download the files that the placeholders stand for, and recreate the archive",
@@ -52,10 +52,10 @@ func (s *skippedMembers) doubt() *format.Doubt {
 }
 
 // warn warns about the other skipped members of the named archive.
-func (s *skippedMembers) warn(ctx context.Context, archive string) {
+func (s *skippedMembers) warn(notes note.Sink, archive string) {
 	if s.numOthers > 0 {
-		format.Warn(ctx, fmt.Sprintf("%s: skipping files without an extension (%s); if they are samples, add extensions to their names",
-			archive, format.SummarizeNames(fmt.Sprintf("%q", s.firstOther), s.numOthers)))
+		notes.Warnf("%s: skipping files without an extension (%s); if they are samples, add extensions to their names",
+			archive, format.SummarizeNames(fmt.Sprintf("%q", s.firstOther), s.numOthers))
 	}
 }
 
@@ -66,12 +66,12 @@ type documentation struct {
 }
 
 // add must be called with each member. It reports whether m belongs to a sample whose caption has been omitted.
-func (d *documentation) add(ctx context.Context, m tarMember) (lacksCaption bool) {
+func (d *documentation) add(notes note.Sink, m tarMember) (lacksCaption bool) {
 	switch {
 	case d.keys[m.key]:
 		return true
 	case m.key != "":
-		d.noteOmitted(ctx)
+		d.noteOmitted(notes)
 	case m.captionKey != "":
 		if d.keys == nil {
 			d.keys = map[string]bool{}
@@ -82,9 +82,9 @@ func (d *documentation) add(ctx context.Context, m tarMember) (lacksCaption bool
 }
 
 // noteOmitted records the correction for the members in d.unnoted.
-func (d *documentation) noteOmitted(ctx context.Context) {
+func (d *documentation) noteOmitted(notes note.Sink) {
 	for _, m := range d.unnoted {
-		m.noteClutter(ctx)
+		m.noteClutter(notes)
 	}
 	d.unnoted = nil
 }

@@ -5,11 +5,12 @@ import (
 
 	"github.com/shardfeed/shardfeed/internal/files/splitname"
 	"github.com/shardfeed/shardfeed/internal/storage/format"
+	"github.com/shardfeed/shardfeed/internal/storage/note"
 )
 
 // findSplitLists returns a doubt if files such as testing_list.txt say which of the archive's media files are held out, as in
 // Speech Commands. Otherwise it returns nil.
-func (l *layout) findSplitLists() *format.Doubt {
+func (l *layout) findSplitLists() *note.Doubt {
 	var candidates []*listedFile
 	for _, f := range l.files {
 		if f.column != "txt" {
@@ -38,7 +39,7 @@ func (l *layout) findSplitLists() *format.Doubt {
 	if lists == nil {
 		return nil
 	}
-	return &format.Doubt{
+	return &note.Doubt{
 		Cause: "all samples would be read as training data, but some files seem to list held-out samples",
 		Files: lists,
 		Advice: "to read the training files alone, unpack the archive, and add a metadata.csv that lists them in the column file_name, " +

@@ -8,7 +8,7 @@ import (
 	"strings"
 
 	"github.com/shardfeed/shardfeed/internal/files/splitname"
-	"github.com/shardfeed/shardfeed/internal/storage/format"
+	"github.com/shardfeed/shardfeed/internal/storage/note"
 	"github.com/shardfeed/shardfeed/internal/storage/source"
 )
 
@@ -52,7 +52,7 @@ func selectSplitKeys(keys []string) []string {
 
 // FindMixedSplits returns a doubt if keys, the concatenated results of format.Part.SplitKeys, include both training and
 // held-out samples. Otherwise it returns nil.
-func FindMixedSplits(path string, keys []string) *format.Doubt {
+func FindMixedSplits(path string, keys []string) *note.Doubt {
 	doubt := newSplitDetector(source.File{}, nil).addAll(keys)
 	if doubt != nil {
 		doubt.Cause, doubt.InArchive = path+": "+doubt.Cause, true
@@ -61,7 +61,7 @@ func FindMixedSplits(path string, keys []string) *format.Doubt {
 }
 
 // addAll adds keys until one of them raises a doubt, and returns that doubt or nil.
-func (d *splitDetector) addAll(keys []string) *format.Doubt {
+func (d *splitDetector) addAll(keys []string) *note.Doubt {
 	for _, key := range keys {
 		if doubt := d.add(key); doubt != nil {
 			return doubt
@@ -82,7 +82,7 @@ func (d *splitDetector) keepSplitKey(key, splitName string) {
 }
 
 // add records a sample key. It returns a doubt if that key and an earlier one belong to a training and a held-out split.
-func (d *splitDetector) add(key string) *format.Doubt {
+func (d *splitDetector) add(key string) *note.Doubt {
 	dir, name := path.Split(cleanName(key))
 	hasSplit, isKnown := d.dirHasSplit[dir]
 	if !isKnown {
@@ -130,7 +130,7 @@ func (d *splitDetector) addDir(dir string, elements []string) (training, heldOut
 
 // findHeldOutDir returns a doubt if a directory such as test/ lies among the classes, and otherwise nil. It must be called
 // after the last key has been added, since a later directory can show that the name is a class.
-func (d *splitDetector) findHeldOutDir() *format.Doubt {
+func (d *splitDetector) findHeldOutDir() *note.Doubt {
 	if d.isInSplit {
 		return nil
 	}
@@ -138,7 +138,7 @@ func (d *splitDetector) findHeldOutDir() *format.Doubt {
 	if heldOut == nil {
 		return nil
 	}
-	return &format.Doubt{
+	return &note.Doubt{
 		Cause:        fmt.Sprintf("the directory %q seems to be a split, but would be read with the training classes", path.Clean(heldOut[0])),
 		Advice:       "to read only the training data, unpack the archive and move that directory out of the dataset",
 		MayBeHeldOut: true,
@@ -146,8 +146,8 @@ func (d *splitDetector) findHeldOutDir() *format.Doubt {
 }
 
 // mixedSplitsDoubt returns the doubt for the names of a training and a held-out split. what says what they name.
-func mixedSplitsDoubt(training, heldOut, what string) *format.Doubt {
-	return &format.Doubt{
+func mixedSplitsDoubt(training, heldOut, what string) *note.Doubt {
+	return &note.Doubt{
 		Cause: fmt.Sprintf("the dataset's samples include both %q and %q, which seem to be different splits, "+
 			"but a split cannot be selected inside tar archives", training, heldOut),
 		Advice: "to read only the training data, unpack the archives and open the training " + what +

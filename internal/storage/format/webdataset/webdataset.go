@@ -8,13 +8,13 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"strings"
 	"sync/atomic"
 	"unicode/utf8"
 
 	"github.com/shardfeed/shardfeed/internal/storage/format"
 	"github.com/shardfeed/shardfeed/internal/storage/format/array"
 	"github.com/shardfeed/shardfeed/internal/storage/format/json"
+	"github.com/shardfeed/shardfeed/internal/storage/note"
 )
 
 // Version is the format.Format.Version of this package's format.
@@ -38,7 +38,6 @@ var Format = &format.Format{
 	Refs:          true,
 	JSON:          format.Always,
 	OnlyJSONNests: true,
-	ExplainsNulls: func(warning string) bool { return strings.HasSuffix(warning, firstDotAdvice) },
 }
 
 func isTar(head []byte) bool {
@@ -46,16 +45,16 @@ func isTar(head []byte) bool {
 	return err == nil || len(head) > 262 && string(head[257:262]) == "ustar"
 }
 
-func open(ctx context.Context, set *format.Set) ([]format.Part, error) {
-	columns, err := datasetColumns(ctx, set)
+func open(ctx context.Context, notes note.Sink, set *format.Set) ([]format.Part, error) {
+	columns, err := datasetColumns(ctx, notes, set)
 	if err != nil {
 		return nil, err
 	}
-	return format.EachFile(func(_ context.Context, in *format.File, set *format.Set) ([]format.Part, error) {
+	return format.EachFile(func(_ context.Context, _ note.Sink, in *format.File, set *format.Set) ([]format.Part, error) {
 		t := &tarFile{File: in, columns: columns, mode: set.Mode, choice: set.Choice}
 		t.allowsRefs.Store(set.Refs)
 		return []format.Part{{Name: in.Name, Rows: -1, File: in.File, Read: t.read, SplitKeys: t.loadSplitKeys}}, nil
-	})(ctx, set)
+	})(ctx, notes, set)
 }
 
 // tarFile is one tar archive of a dataset, together with the state that is kept between reads.
@@ -90,39 +89,39 @@ type tarReader struct {
 	isResolved     bool // whether the members come from forEachResolvedMember
 }
 
-func (t *tarFile) read(ctx context.Context, write func([]format.Column) error) error {
+func (t *tarFile) read(ctx context.Context, notes note.Sink, write func([]format.Column) error) error {
 	bad := format.ColumnErrors{}
 	rows := format.NewRows(t.Name, bad.WrapWrite(write))
 	r := &tarReader{tarFile: t, faults: bad, groupsByKey: t.isUnsorted.Load(), columnIndex: map[string]int{}, columnsByKey: map[string]uint64{}}
 	r.dottedKeys.counts, r.dottedKeys.hasPlainPartner = map[string]int{}, map[string]bool{}
 	rows.TrackColumnKeys()
-	r.sample = sampleBuilder{rows: rows, jsonDecoder: json.NewDecoder(ctx, t.mode, rows), tarColumns: t.columns, hasColumn: map[string]bool{}}
+	r.sample = sampleBuilder{rows: rows, jsonDecoder: json.NewDecoder(notes, t.mode, rows), tarColumns: t.columns, hasColumn: map[string]bool{}}
 	if t.allowsRefs.Load() {
 		r.sample.usesRefs = map[string]bool{}
 	}
 	r.splits, r.isResolved = newSplitDetector(t.File.File, t.columns.splitKeys), r.groupsByKey || t.mustResolve.Load()
-	visit := func(m tarMember) error { return r.addMember(ctx, m) }
+	visit := func(m tarMember) error { return r.addMember(notes, m) }
 	var err error
 	if r.isResolved {
-		err = forEachResolvedMember(ctx, t.File, t.choice, r.groupsByKey, visit)
+		err = forEachResolvedMember(ctx, notes, t.File, t.choice, r.groupsByKey, visit)
 	} else {
-		err = forEachMember(ctx, t.File, t.choice, visit)
+		err = forEachMember(ctx, notes, t.File, t.choice, visit)
 	}
 	if damaged, ok := errors.AsType[corruptTarError](err); ok {
 		return rows.Err(damaged.error)
 	} else if err != nil {
 		return err
 	}
-	if err := r.finishSample(ctx); err != nil {
+	if err := r.finishSample(notes); err != nil {
 		return err
 	}
 	if err := r.checkSamples(ctx); err != nil {
 		return err
 	}
 	t.splitKeys.Store(new(r.splits.splitKeys))
-	r.documentation.noteOmitted(ctx)
-	r.skipped.warn(ctx, t.Name)
-	r.warnAboutGrouping(ctx)
+	r.documentation.noteOmitted(notes)
+	r.skipped.warn(notes, t.Name)
+	r.warnAboutGrouping(notes)
 	return rows.Flush()
 }
 
@@ -136,11 +135,11 @@ func (t *tarFile) loadSplitKeys() []string {
 
 // addMember passes m to addFile if it belongs to a sample. It returns format.ErrAgain if the archive must be read again,
 // because m is a link, or its caption has been mistaken for documentation.
-func (r *tarReader) addMember(ctx context.Context, m tarMember) error {
+func (r *tarReader) addMember(notes note.Sink, m tarMember) error {
 	if m.captionKey != "" && (m.captionKey == r.key || r.columnsByKey[m.captionKey] != 0) {
 		m.key = m.captionKey
 	}
-	lacksCaption := r.documentation.add(ctx, m)
+	lacksCaption := r.documentation.add(notes, m)
 	switch {
 	case m.key != "" && (m.isLink() || lacksCaption) && !r.isResolved:
 		r.mustResolve.Store(true)
@@ -149,19 +148,19 @@ func (r *tarReader) addMember(ctx context.Context, m tarMember) error {
 		r.skipped.add(m)
 		return nil
 	case r.choice.EveryFile: // no doubt can stop the read
-		return r.addFile(ctx, m)
+		return r.addFile(notes, m)
 	}
 	if m.key != r.key {
 		if err := r.check(r.splits.add(m.key)); err != nil {
 			return err
 		}
 	}
-	return r.addFile(ctx, r.layout.add(m))
+	return r.addFile(notes, r.layout.add(m))
 }
 
 // check returns the error for a doubt about the archive's members. It returns nil if d is nil, or if the user has
 // settled it.
-func (r *tarReader) check(d *format.Doubt) error {
+func (r *tarReader) check(d *note.Doubt) error {
 	if d == nil {
 		return nil
 	}
@@ -190,7 +189,7 @@ func (r *tarReader) checkSamples(ctx context.Context) error {
 }
 
 // addFile adds m to the current sample. If m has a different key, it first finishes that sample and starts a new one.
-func (r *tarReader) addFile(ctx context.Context, m tarMember) error {
+func (r *tarReader) addFile(notes note.Sink, m tarMember) error {
 	s := &r.sample
 	if m.offset < 0 && s.usesRefs != nil {
 		r.allowsRefs.Store(false)
@@ -202,7 +201,7 @@ func (r *tarReader) addFile(ctx context.Context, m tarMember) error {
 	restartsKey := m.segment != r.segment && s.hasColumn[m.column] // concatenated archives may use the same keys
 	r.segment = m.segment
 	if m.key != r.key || restartsKey {
-		if err := r.finishSample(ctx); err != nil {
+		if err := r.finishSample(notes); err != nil {
 			return err
 		}
 		clear(s.hasColumn)
@@ -226,7 +225,7 @@ func (r *tarReader) addFile(ctx context.Context, m tarMember) error {
 	r.maxSampleFiles = max(r.maxSampleFiles, len(s.hasColumn)+1)
 	if len(r.columnIndex) > min(r.maxSampleFiles+format.MaxAbsent, maxExts) {
 		return s.rows.Err(fmt.Errorf("%s: the archive has more than %d distinct file extensions, "+
-			"each of which would become a column: %s", m.name, len(r.columnIndex)-1, firstDotAdvice))
+			"each of which would become a column: %s", m.name, len(r.columnIndex)-1, note.FirstDotAdvice))
 	}
 	err := s.addFile(m)
 	if err != nil && r.mode.Streamed {
@@ -239,21 +238,16 @@ func (r *tarReader) addFile(ctx context.Context, m tarMember) error {
 	}
 	r.isBad = err != nil
 	if r.isBad {
-		return s.rows.Skip(ctx, r.mode, err)
+		return s.rows.Skip(notes, r.mode, err)
 	}
 	return nil
 }
 
-const (
-	maxExts = 10_000
-	// firstDotAdvice ends the messages about files whose key was cut off by a dot in their name. ExplainsNulls looks
-	// for it in warnings that caches and indexes have stored, so it must not change.
-	firstDotAdvice = "the name of a sample ends at its first dot, so rename files that have a dot in it"
-)
+const maxExts = 10_000
 
 // finishSample completes the current row. If its files turn out to belong to an earlier sample, it marks the archive
 // as unsorted, and returns format.ErrAgain so that the archive is read again.
-func (r *tarReader) finishSample(ctx context.Context) error {
+func (r *tarReader) finishSample(notes note.Sink) error {
 	if r.key == "" || r.isBad {
 		return nil
 	}
@@ -271,23 +265,23 @@ func (r *tarReader) finishSample(ctx context.Context) error {
 	}
 	r.columnsByKey[r.key] = columns
 	r.dottedKeys.endSample(r.sample.hasColumn)
-	return r.sample.finish(ctx)
+	return r.sample.finish(notes)
 }
 
 // warnAboutGrouping warns if the file names suggest that files were not grouped into samples as the user intended, or
 // if the archive is unsorted.
-func (r *tarReader) warnAboutGrouping(ctx context.Context) {
-	dotted := r.dottedKeys.warning(r.columns.primaryColumn)
+func (r *tarReader) warnAboutGrouping(notes note.Sink) {
+	dotted := r.dottedKeys.problem(r.columns.primaryColumn)
 	switch columns := len(r.columnIndex); {
 	case !r.groupsByKey && columns > 16 && (len(r.columnsByKey) == 1 || columns > 4*r.maxSampleFiles):
-		format.Warn(ctx, "an archive has many distinct file extensions, each of which becomes a column: "+firstDotAdvice)
+		notes.Add(note.DottedName("an archive has many distinct file extensions, each of which becomes a column"))
 	case dotted != "":
-		format.Warn(ctx, r.Name+": "+dotted)
+		notes.Add(note.DottedName(r.Name + ": " + dotted))
 	case r.groupsByKey:
-		format.Warn(ctx, "the files of some samples are not adjacent in their archive, which slows down reading; "+
+		notes.Warn("the files of some samples are not adjacent in their archive, which slows down reading; " +
 			"recreate the archive with tar --sort=name")
 	case r.maxSampleFiles == 1 && columns > 1 && r.sample.rows.Width() > 2:
-		format.Warn(ctx, "each file in the archive is read as a separate row; "+
+		notes.Warn("each file in the archive is read as a separate row; " +
 			"to group files into one sample, put them in one directory with the same name up to the first dot (7.jpg, 7.cls)")
 	}
 }

@@ -10,6 +10,7 @@ import (
 	"io"
 
 	"github.com/shardfeed/shardfeed/internal/storage/format"
+	"github.com/shardfeed/shardfeed/internal/storage/note"
 )
 
 // Format is the toy format. Each section is a part.
@@ -20,11 +21,11 @@ var Format = &format.Format{
 	Open:     openAll,
 }
 
-func openAll(ctx context.Context, set *format.Set) ([]format.Part, error) {
-	return format.EachFile(open)(ctx, set)
+func openAll(ctx context.Context, notes note.Sink, set *format.Set) ([]format.Part, error) {
+	return format.EachFile(open)(ctx, notes, set)
 }
 
-func open(ctx context.Context, in *format.File, _ *format.Set) ([]format.Part, error) {
+func open(ctx context.Context, _ note.Sink, in *format.File, _ *format.Set) ([]format.Part, error) {
 	head, err := format.Head(ctx, in.File)
 	if err != nil {
 		return nil, err
@@ -38,7 +39,7 @@ func open(ctx context.Context, in *format.File, _ *format.Set) ([]format.Part, e
 
 // section returns a part that reads n one-byte rows, starting at the given file offset.
 func section(in *format.File, offset, n int) format.Part {
-	read := func(ctx context.Context, write func([]format.Column) error) error {
+	read := func(ctx context.Context, _ note.Sink, write func([]format.Column) error) error {
 		if err := ctx.Err(); err != nil {
 			return err
 		}

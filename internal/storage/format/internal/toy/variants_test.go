@@ -10,6 +10,7 @@ import (
 	"github.com/shardfeed/shardfeed/internal/storage"
 	"github.com/shardfeed/shardfeed/internal/storage/format"
 	"github.com/shardfeed/shardfeed/internal/storage/format/internal/toy"
+	"github.com/shardfeed/shardfeed/internal/storage/note"
 	"github.com/shardfeed/shardfeed/internal/storage/source"
 	"github.com/shardfeed/shardfeed/internal/storagetest/formattest"
 	"github.com/shardfeed/shardfeed/internal/storagetest/parttest"
@@ -17,20 +18,20 @@ import (
 
 // openWithModifiedParts returns a Format.Open function that opens each file with the toy format, and applies change
 // to the resulting parts.
-func openWithModifiedParts(change func([]format.Part) []format.Part) func(context.Context, *format.Set) ([]format.Part, error) {
+func openWithModifiedParts(change func([]format.Part) []format.Part) func(context.Context, note.Sink, *format.Set) ([]format.Part, error) {
 	open := toy.Format.Open
-	return format.EachFile(func(ctx context.Context, in *format.File, _ *format.Set) ([]format.Part, error) {
-		parts, err := open(ctx, &format.Set{Files: []source.File{in.File}})
+	return format.EachFile(func(ctx context.Context, notes note.Sink, in *format.File, _ *format.Set) ([]format.Part, error) {
+		parts, err := open(ctx, notes, &format.Set{Files: []source.File{in.File}})
 		return change(parts), err
 	})
 }
 
 // openInReverse wraps open to simulate a format that opens all files together instead of using format.EachFile. The
 // wrapper visits the files in reverse order, and sets only the required fields of each Part.
-func openInReverse(open func(context.Context, *format.Set) ([]format.Part, error)) func(context.Context, *format.Set) ([]format.Part, error) {
-	return func(ctx context.Context, set *format.Set) (parts []format.Part, err error) {
+func openInReverse(open func(context.Context, note.Sink, *format.Set) ([]format.Part, error)) func(context.Context, note.Sink, *format.Set) ([]format.Part, error) {
+	return func(ctx context.Context, notes note.Sink, set *format.Set) (parts []format.Part, err error) {
 		for _, file := range slices.Backward(set.Files) {
-			own, err := open(ctx, &format.Set{Files: []source.File{file}})
+			own, err := open(ctx, notes, &format.Set{Files: []source.File{file}})
 			if err != nil {
 				return nil, err
 			}
@@ -143,8 +144,8 @@ func TestFormatVersionInvalidatesCache(t *testing.T) {
 	defer func(f format.Format) { *toy.Format = f }(*toy.Format)
 	toy.Format.Open = openWithModifiedParts(func(parts []format.Part) []format.Part {
 		for i, p := range parts {
-			parts[i].Read = func(ctx context.Context, write func([]format.Column) error) error {
-				return p.Read(ctx, func(block []format.Column) error {
+			parts[i].Read = func(ctx context.Context, notes note.Sink, write func([]format.Column) error) error {
+				return p.Read(ctx, notes, func(block []format.Column) error {
 					batch.View[int64](block[0].Column)[0] = 0 // simulate a decoder fix that changes the values
 					return write(block)
 				})
