@@ -60,7 +60,7 @@ func TestContextKeysAreListed(t *testing.T) {
 
 func TestOnlyEntryPointsStartStorageSessions(t *testing.T) {
 	for _, s := range parseSources(t) {
-		if s.test || slices.Contains([]string{"internal/storage", "internal/storage/write/upload", "internal/storage/source/sourcetest"}, s.pkg) {
+		if s.test || slices.Contains([]string{"internal/storage", "internal/storage/verify", "internal/storage/write/upload", "internal/storage/source/sourcetest"}, s.pkg) {
 			continue
 		}
 		for _, call := range s.calls("source.With") {

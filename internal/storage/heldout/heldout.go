@@ -72,6 +72,7 @@ func (t Training) ReportUnknownCodes(path string, cause error, warn func(string)
 		"repair the training split, or list the category names in Options.Categories", redact.Path(path), cause)
 }
 
+// IsNonEmptyFile reports whether path is a local, regular file with some content.
 func IsNonEmptyFile(path string) bool {
 	info, err := os.Stat(path) // discovery has already reported a storage failure
 	return err == nil && info.Mode().IsRegular() && info.Size() > 0

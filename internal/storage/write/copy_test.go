@@ -21,8 +21,8 @@ import (
 // Writer.Copy preserves values, nulls, column kinds and class names.
 func TestCopyPreservesRowsAndSchema(t *testing.T) {
 	for _, path := range []string{
-		"testdata/huggingface/images", "testdata/huggingface/tensors", "testdata/huggingface/mixed", "testdata/huggingface/nulls",
-		"format/testdata/images", "format/testdata/idx", "format/testdata/jsonl", "format/testdata/table.parquet",
+		"../testdata/huggingface/images", "../testdata/huggingface/tensors", "../testdata/huggingface/mixed", "../testdata/huggingface/nulls",
+		"../format/testdata/images", "../format/testdata/idx", "../format/testdata/jsonl", "../format/testdata/table.parquet",
 	} {
 		opts := storage.Options{Nulls: true, Cache: t.TempDir()}
 		if strings.HasSuffix(path, "nulls") {
@@ -51,7 +51,7 @@ func TestCopyPreservesRowsAndSchema(t *testing.T) {
 // Writer.Copy preserves null list elements, so Options.Fill replaces the same elements in the copy as in the
 // original.
 func TestCopyPreservesNullListElements(t *testing.T) {
-	const path = "testdata/huggingface/nulls"
+	const path = "../testdata/huggingface/nulls"
 	from := storagetest.MustOpen(t, path, storage.Options{Nulls: true})
 	rows := make([]int, 3*from.Len())
 	for i := range rows {
@@ -109,7 +109,7 @@ func TestSingleEpochOrderEvictsConsumedData(t *testing.T) {
 // Join concatenates the shards of its inputs in order, and can be rerun after a failed or a successful call. It
 // rejects inputs with different schemas.
 func TestJoin(t *testing.T) {
-	from := storagetest.MustOpen(t, "testdata/huggingface/images", storage.Options{})
+	from := storagetest.MustOpen(t, "../testdata/huggingface/images", storage.Options{})
 	rows := make([]int, from.Len())
 	for i := range rows {
 		rows[i] = i
@@ -136,7 +136,7 @@ func TestJoin(t *testing.T) {
 	if names, _ := filepath.Glob(filepath.Join(dir, ".*")); len(names) > 0 {
 		t.Errorf("leftover temporary files: %v", names)
 	}
-	other := storagetest.CopyRowsToShards(t, storagetest.MustOpen(t, "testdata/huggingface/tensors", storage.Options{}), rows[:3], 4)
+	other := storagetest.CopyRowsToShards(t, storagetest.MustOpen(t, "../testdata/huggingface/tensors", storage.Options{}), rows[:3], 4)
 	if err := write.Join(filepath.Join(t.TempDir(), "joined"), other, a); err == nil || !strings.Contains(err.Error(), "schema mismatch") {
 		t.Errorf("tables with different columns: %v", err)
 	}

@@ -102,7 +102,8 @@ func DeclaredInFiles(path string, opts storage.Options) []coltype.Type {
 	units := flat.TimeUnits()
 	for _, key := range whole.Head().Columns() {
 		if coltype.Find(types, key.Name, 0) == nil && flat.Head() != nil {
-			types = append(types, inferKeyType(key.Name, flat.Head().Columns(), flatColumnIndices(key.Name, flat.Head().Columns(), whole.Head().Columns()), units))
+			columns := flat.Head().Columns()
+			types = append(types, inferKeyType(key.Name, columns, flatColumnIndices(key.Name, columns, whole.Head().Columns()), units))
 		}
 	}
 	return types
