@@ -28,7 +28,7 @@ func hashReadingOptions(data *engine.Pipeline) string {
 }
 
 // describe formats v for a stored hash. It omits addresses and functions, which differ between runs, and fields with
-// zero values, so that a release can add options.
+// zero values, so that a release can add options. It includes the names of structs and fields.
 func describe(v reflect.Value) string {
 	var parts []string
 	switch v.Kind() {

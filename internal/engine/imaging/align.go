@@ -62,7 +62,7 @@ func newAligner(cfg Config, columns []storage.Column, decoders map[string]images
 // sharedCropKeys determines which image columns must use the same random crop. It maps each column name to a key
 // derived from the crop's scale and ratio, so that columns with equal keys share a crop. Columns whose crop applies to
 // only one image are omitted.
-func (a *aligner) sharedCropKeys(opts Options, columns []storage.Column) map[string]string {
+func (a *aligner) sharedCropKeys(opts Images, columns []storage.Column) map[string]string {
 	keys := map[string]string{}
 	imagesPerKey := map[string]int{}
 	for _, c := range columns {

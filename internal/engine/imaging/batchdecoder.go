@@ -14,7 +14,7 @@ import (
 
 // Config holds the fields of pipeline.Config that a BatchDecoder needs.
 type Config struct {
-	Images  Options
+	Images  Images
 	Seed    uint64
 	Whole   bool               // storage.Options.Whole: the program decodes the images itself
 	Pad     map[string]float64 // shards.Options.Pad: the columns to pad, which must not be segmentation masks

@@ -18,7 +18,7 @@ import (
 // This file turns the options of one column into an images.Decoder, and classifies what a decoder does.
 
 // decoder validates the options, and returns a decoder for them.
-func (o Options) decoder(seed uint64) (images.Decoder, error) {
+func (o Images) decoder(seed uint64) (images.Decoder, error) {
 	d := images.Decoder{
 		Height: o.Height, Width: o.Width, Resize: o.Resize, Interpolation: o.Interpolation, Upright: true,
 		Planar: o.Planar, Mode: o.Mode, Type: o.Type, Mean: o.Mean, Std: o.Std,
@@ -58,7 +58,7 @@ func (o Options) decoder(seed uint64) (images.Decoder, error) {
 
 // maskDecoder returns a decoder for a segmentation mask with options o. The mask is cropped and flipped like the
 // image that it annotates, according to imageOpts. It returns an error if the two sets of options conflict.
-func (o Options) maskDecoder(imageOpts Options, seed uint64) (images.Decoder, error) {
+func (o Images) maskDecoder(imageOpts Images, seed uint64) (images.Decoder, error) {
 	if option := o.conflictingOption(imageOpts); option != "" {
 		return images.Decoder{}, fmt.Errorf("the mask and its image have different values for Images.%s; "+
 			"set the option only for the image, and the mask will use the same value", option)
@@ -81,7 +81,7 @@ func (o Options) maskDecoder(imageOpts Options, seed uint64) (images.Decoder, er
 
 // conflictingOption compares a segmentation mask's options, o, with imageOpts. It returns the name of the first
 // option that would misalign the mask with its image, or "" if there is none.
-func (o Options) conflictingOption(imageOpts Options) (option string) {
+func (o Images) conflictingOption(imageOpts Images) (option string) {
 	// A mask may have a different output size than its image, but only if the image's crop is scaled directly to
 	// an output size, without Resize. The same crop can then be scaled to the mask's size.
 	sizeDiffers := o.Height != 0 && (o.Height != imageOpts.Height || o.Width != imageOpts.Width)

@@ -6,7 +6,7 @@
 //
 // # From options to decoders
 //
-// [Options.Decoders] (options.go) checks the options against the columns, and returns an images.Decoder for
+// [Images.Decoders] (options.go) checks the options against the columns, and returns an images.Decoder for
 // each column of images or masks. One column is the row's primary image. A column in mode "labels" is a
 // segmentation mask, and gets the crop and the flip of the primary image.
 //
@@ -39,5 +39,5 @@
 // types and values, and masks.go from the files. A guess causes at most one warning for each column.
 //
 // The guesses have two other uses. A column that is named like a mask is less likely to become the primary image.
-// And Options.checkAugment rejects an augmentation that would change a mask or move pixels away from their targets.
+// And Images.checkAugment rejects an augmentation that would change a mask or move pixels away from their targets.
 package imaging

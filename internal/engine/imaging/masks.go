@@ -25,7 +25,7 @@ func mayBeLabels(c storage.Column, d images.Decoder) bool {
 
 // asLabels returns a decoder with the geometry of d that keeps the values of a mask. own has the column's own options,
 // if any. Unlike a mask in mode "labels", it may have a different resolution than its image, like any second image.
-func asLabels(d images.Decoder, own Options) images.Decoder {
+func asLabels(d images.Decoder, own Images) images.Decoder {
 	d.Mode, d.Interpolation, d.Planar = images.Labels, "", false
 	d.Mean, d.Std, d.Augment = nil, nil, nil
 	if d.Type = own.Type; d.Type == batch.Float16 || d.Type == batch.BFloat16 { // these cannot hold every class ID
@@ -36,12 +36,12 @@ func asLabels(d images.Decoder, own Options) images.Decoder {
 
 // withMasksFollowingImage returns options in which the masks without an entry in o.Columns get the size, crop and flip
 // of the primary image's entry. The top-level options would leave them behind.
-func (o Options) withMasksFollowingImage(columns []storage.Column) Options {
+func (o Images) withMasksFollowingImage(columns []storage.Column) Images {
 	primary, hasOwnOptions := o.Columns[o.primaryColumn(columns)]
 	if !hasOwnOptions || !primary.movesPixels() {
 		return o
 	}
-	followers := map[string]Options{}
+	followers := map[string]Images{}
 	for _, c := range columns {
 		mask, hasOwnOptions := o.forColumn(c.Name)
 		if hasOwnOptions || c.Kind != "image" || !imagekind.NamesMask(c.Name) {
@@ -65,7 +65,7 @@ func isNamedLikeMask(column string) bool { return spatialName().MatchString(colu
 // This check is for storage.Options.Whole, with which the program receives the image files and decodes them itself.
 // Where the answer depends on the number of channels, it is left to the returned function, which inspects one row.
 func warnAboutUndecodedMasks(
-	columns []storage.Column, decoders map[string]images.Decoder, columnOptions map[string]Options, warnings *columnWarnings,
+	columns []storage.Column, decoders map[string]images.Decoder, columnOptions map[string]Images, warnings *columnWarnings,
 ) func(files *batch.Batch) {
 	warn := func(column string) {
 		warnings.warn(column, fmt.Sprintf("column %q appears to contain segmentation masks, "+
@@ -104,7 +104,7 @@ func warnAboutUndecodedMasks(
 
 // maskWarningSuppressed reports whether the user has opted out of the "looks like a segmentation mask" warning by
 // setting a color mode for d's column. The opt-out is ignored if resizing would blend the mask's class IDs.
-func maskWarningSuppressed(d images.Decoder, columnOptions map[string]Options) bool {
+func maskWarningSuppressed(d images.Decoder, columnOptions map[string]Images) bool {
 	hasOwnMode := columnOptions[d.Column].Mode != ""
 	// A depth map is named like a mask, but contains no class IDs.
 	hasClasses := isNamedLikeMask(d.Column) && !strings.Contains(strings.ToLower(d.Column), "depth")
@@ -115,7 +115,7 @@ func maskWarningSuppressed(d images.Decoder, columnOptions map[string]Options) b
 // newMaskCheck returns a function that inspects the first row of a batch, and warns if a column looks like a
 // segmentation mask but is decoded as an ordinary image. decoders lists the ordinary image columns. The function does
 // nothing unless there are at least two, because a mask always accompanies an image.
-func newMaskCheck(decoders []images.Decoder, columnOptions map[string]Options, warnings *columnWarnings) func(files *batch.Batch) {
+func newMaskCheck(decoders []images.Decoder, columnOptions map[string]Images, warnings *columnWarnings) func(files *batch.Batch) {
 	return func(files *batch.Batch) {
 		if len(decoders) < 2 || len(files.Samples) == 0 {
 			return
@@ -153,7 +153,7 @@ func channelsSuggestMask(i int, oneChannel []bool, anyNamedLikeMask bool) bool {
 
 // mayCorruptMask reports whether d's column is named like a segmentation mask, and decoding could alter its class IDs
 // or misalign it with its image.
-func mayCorruptMask(d images.Decoder, hasOneChannel bool, columnOptions map[string]Options) bool {
+func mayCorruptMask(d images.Decoder, hasOneChannel bool, columnOptions map[string]Images) bool {
 	mayCropDifferently := len(columnOptions) > 0 // per-column options can set different crops
 	mayAlter := hasOneChannel || interpolates(d) || mayCropDifferently
 	return mayAlter && isNamedLikeMask(d.Column)

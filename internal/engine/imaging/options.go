@@ -12,8 +12,9 @@ import (
 // This file decides which columns get a decoder, and with which options. One column is the row's primary image.
 // A column in mode "labels" is a segmentation mask, and gets the primary image's crop and flip.
 
-// Options mirrors the fields of pipeline.Images, which documents them. Messages use that public name.
-type Options struct {
+// Images mirrors pipeline.Images, which documents the fields. Result directories store a hash of the names of this
+// type and its fields, so they must not change.
+type Images struct {
 	Height, Width int
 	Crop          string
 	Scale, Ratio  []float64
@@ -26,17 +27,17 @@ type Options struct {
 	Mean, Std     []float64
 	Augment       augment.List `json:",omitempty"`
 	Encoded       bool
-	Columns       map[string]Options
+	Columns       map[string]Images
 
 	// followers has the options of the masks that have no entry in Columns, if their image has one.
-	followers map[string]Options
+	followers map[string]Images
 }
 
 // movesPixels reports whether the options resize or flip images, which changes the coordinates of pixels.
-func (o Options) movesPixels() bool { return o.Height > 0 || o.Flip }
+func (o Images) movesPixels() bool { return o.Height > 0 || o.Flip }
 
 // ChangesPixels reports whether the options resize, flip, convert or augment images, or have per-column entries.
-func (o Options) ChangesPixels() bool {
+func (o Images) ChangesPixels() bool {
 	converts := o.Mode != "" || o.Type != 0
 	transforms := o.movesPixels() || len(o.Augment) > 0
 	return converts || transforms || len(o.Columns) > 0
@@ -44,7 +45,7 @@ func (o Options) ChangesPixels() bool {
 
 // forColumn returns the image options for column: its entry in o.Columns if there is one, and otherwise the top-level
 // options. hasOwnOptions reports whether the entry exists.
-func (o Options) forColumn(column string) (options Options, hasOwnOptions bool) {
+func (o Images) forColumn(column string) (options Images, hasOwnOptions bool) {
 	options, hasOwnOptions = o.Columns[column]
 	if !hasOwnOptions {
 		options = o
@@ -57,7 +58,7 @@ func (o Options) forColumn(column string) (options Options, hasOwnOptions bool) 
 }
 
 // Decoder returns the decoder for the columns that have no options of their own.
-func (o Options) Decoder(seed uint64) (images.Decoder, error) {
+func (o Images) Decoder(seed uint64) (images.Decoder, error) {
 	d, err := o.decoder(seed)
 	if err != nil {
 		return d, fmt.Errorf("pipeline: %w", err)
@@ -67,7 +68,7 @@ func (o Options) Decoder(seed uint64) (images.Decoder, error) {
 
 // Decoders returns a decoder for each column that may contain images or masks, or that has its own options. It skips
 // columns with the Encoded option, which are left undecoded.
-func (o Options) Decoders(seed uint64, columns []storage.Column) (map[string]images.Decoder, error) {
+func (o Images) Decoders(seed uint64, columns []storage.Column) (map[string]images.Decoder, error) {
 	if err := o.checkColumns(columns); err != nil {
 		return nil, err
 	}
@@ -113,7 +114,7 @@ func mayHaveImages(c storage.Column) bool { return c.Kind == "image" || c.Kind =
 
 // primaryColumn chooses the image column whose crop and flip also apply to segmentation masks, or returns "" if there
 // is none. It prefers columns that are resized or flipped, and then those not named like a mask. Ties go to the first.
-func (o Options) primaryColumn(columns []storage.Column) (name string) {
+func (o Images) primaryColumn(columns []storage.Column) (name string) {
 	best := 0
 	for _, c := range columns {
 		options, hasOwnOptions := o.forColumn(c.Name)

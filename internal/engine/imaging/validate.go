@@ -17,7 +17,7 @@ import (
 // a segmentation mask.
 
 // checkSizeAndCrop returns an error if the output size or the crop options are invalid.
-func (o Options) checkSizeAndCrop() error {
+func (o Images) checkSizeAndCrop() error {
 	hasSize := o.Height > 0 && o.Width > 0
 	hasNoSize := o.Height == 0 && o.Width == 0
 	switch {
@@ -57,7 +57,7 @@ func isRange(bounds []float64, limit float64) bool {
 
 // checkColumns returns an error if the image options refer to a missing column, or to data that cannot be decoded as
 // images.
-func (o Options) checkColumns(columns []storage.Column) error {
+func (o Images) checkColumns(columns []storage.Column) error {
 	topLevel, _ := o.forColumn("") // o without its per-column options
 	if topLevel.ChangesPixels() && !slices.ContainsFunc(columns, mayHaveImages) {
 		// The columns of a tar archive are named after the extensions of its files.
@@ -81,7 +81,7 @@ func (o Options) checkColumns(columns []storage.Column) error {
 }
 
 // checkColumnType returns an error if column c cannot be decoded as images or masks with the options o.
-func (o Options) checkColumnType(c storage.Column) error {
+func (o Images) checkColumnType(c storage.Column) error {
 	isMask := o.Mode == images.Labels
 	isFlatList := c.Kind == "number" && len(c.Shape) == 1
 	if isMask && isFlatList {
@@ -100,7 +100,7 @@ func (o Options) checkColumnType(c storage.Column) error {
 
 // checkAugment returns an error if the configured augmentations would have no effect, alter a segmentation mask, or
 // misalign an image with other columns. decoders contains an entry for each column that is decoded as images.
-func (o Options) checkAugment(columns []storage.Column, decoders map[string]images.Decoder) error {
+func (o Images) checkAugment(columns []storage.Column, decoders map[string]images.Decoder) error {
 	topLevelIsUsed := false // whether any column uses the top-level Augment
 	for _, c := range columns {
 		options, hasOwnOptions := o.forColumn(c.Name)
