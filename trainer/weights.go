@@ -158,7 +158,8 @@ func matchWeights(params []*Param, tensors []Tensor, except []string) (weights, 
 		if len(unused) > 0 {
 			advice = "check the layer names passed to Load"
 		}
-		return nil, fmt.Errorf("trainer: cannot load the given weights into the model: %s; %s", strings.Join(problems, "; "), advice)
+		mismatch := errors.New(strings.Join(problems, "; ")) // wrapped, so that the command can give its own advice
+		return nil, fmt.Errorf("trainer: cannot load the given weights into the model: %w; %s", mismatch, advice)
 	}
 	if len(given) == 0 {
 		return nil, errors.New("trainer: cannot load weights: no model tensors were provided, or all of them were excluded")

@@ -1,6 +1,8 @@
 package train
 
 import (
+	"cmp"
+	"errors"
 	"fmt"
 	"os"
 	"slices"
@@ -42,10 +44,8 @@ func (o *options) loadWeights(model trainer.Model[*batch.Batch], net []nn.Layer)
 		omitted = []string{head}
 	}
 	if err := trainer.Load(model, tensors, omitted...); err != nil {
-		// Load's introduction and advice are meant for Go programs.
-		problems, _, _ := strings.Cut(err.Error(), "; to skip a layer")
-		problems = strings.TrimPrefix(problems, "trainer: cannot load the given weights into the model: ")
-		return "", fmt.Errorf("--weights %s does not match --model %s: %s; set --model to the architecture of the file", o.weights, o.model, problems)
+		problems := cmp.Or(errors.Unwrap(err), err) // Load's introduction and advice are meant for Go programs
+		return "", fmt.Errorf("--weights %s does not match --model %s: %v; set --model to the architecture of the file", o.weights, o.model, problems)
 	}
 	return notice, nil
 }

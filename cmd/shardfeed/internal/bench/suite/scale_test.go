@@ -256,3 +256,15 @@ func readFiles(dir string) error {
 	}
 	return nil
 }
+
+// sumCosts returns an op that calls step once per repetition, and adds up the costs that step reports.
+func sumCosts(step func() (cost, error)) op {
+	return func(n int) (spent cost, err error) {
+		err = repeat(func() error {
+			one, err := step()
+			spent = cost{spent.amount + one.amount, spent.allocs + one.allocs}
+			return err
+		})(n)
+		return spent, err
+	}
+}
