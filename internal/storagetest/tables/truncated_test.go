@@ -31,7 +31,7 @@ type truncationCase struct {
 	isValidPrefix func(start string) bool
 }
 
-// readFormatTestdata returns the content of the named file in internal/format/testdata.
+// readFormatTestdata returns the content of the named file in internal/storage/format/testdata.
 func readFormatTestdata(t *testing.T, name string) string {
 	content, err := os.ReadFile(filepath.Join("../../storage/format/testdata", name))
 	if err != nil {
