@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/shardfeed/shardfeed/internal/rows/correction"
 	"github.com/shardfeed/shardfeed/internal/storage"
 	"github.com/shardfeed/shardfeed/internal/storagetest"
 	"github.com/shardfeed/shardfeed/internal/testsupport/testserver"
@@ -128,6 +129,24 @@ func TestHeldOutSplitKeepsItsTypesDuringAnOutage(t *testing.T) {
 			if kind := storagetest.MustOpen(t, bucket, opts).Columns()[1].Kind; kind != "string" {
 				t.Errorf("%d files, outage %t: the column has the kind %q, want string", len(files), fault != nil, kind)
 			}
+		}
+	}
+}
+
+// Earlier releases read other values from such a split, so their saved states must not resume unnoticed.
+func TestFollowingTheTrainingSplitIsACorrection(t *testing.T) {
+	matrix := map[string][]string{"x": nil}
+	for want, c := range map[correction.Correction]struct {
+		train, test string
+		opts        storage.Options
+	}{
+		correction.TrainingTypes:       {"n,item\n1,178\n2,155X\n", "n,item\n1,178\n", storage.Options{}},
+		correction.TrainingMatrixOrder: {"a,b\n1,2\n", "b,a\n2,1\n", storage.Options{Matrices: matrix}},
+	} {
+		c.opts.Split = "test"
+		table := storagetest.MustOpen(t, writeSplitFiles(t, "train.csv", c.train, "test.csv", c.test), storagetest.QuietOptions(t, c.opts))
+		if got := table.Traits().Corrections; len(got) != 1 || got[0] != want {
+			t.Errorf("the corrections are %q, want %q", got, want)
 		}
 	}
 }
