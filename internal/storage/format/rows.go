@@ -203,6 +203,9 @@ func (r *Rows) ErrAt(line int, err error) error {
 	if e, ok := errors.AsType[*RowError](err); ok {
 		err = e.Err
 	}
+	if e, ok := err.(*lineError); ok {
+		err = e.err
+	}
 	return r.Err(&lineError{line, err})
 }
 
