@@ -30,18 +30,25 @@ type Reader struct {
 }
 
 // input limits how far the decoder reads for the next value.
-type input struct{ io.LimitedReader }
+type input struct {
+	io.LimitedReader
+	err error // the reason why reading has failed, other than the end of the input
+}
 
 func (in *input) Read(p []byte) (int, error) {
-	if in.N == 0 {
-		return 0, errTooLong
+	n, err := 0, errTooLong
+	if in.N > 0 {
+		n, err = in.LimitedReader.Read(p)
 	}
-	return in.LimitedReader.Read(p)
+	if err != io.EOF {
+		in.err = err
+	}
+	return n, err
 }
 
 // New returns a Reader that reads from r.
 func New(r io.Reader) *Reader {
-	s := &Reader{in: input{io.LimitedReader{R: r}}}
+	s := &Reader{in: input{LimitedReader: io.LimitedReader{R: r}}}
 	s.decoder = jsontext.NewDecoder(&s.in, jsonv1.DefaultOptionsV1(), json.RejectUnknownMembers(true))
 	return s
 }
@@ -59,7 +66,7 @@ func (s *Reader) Object(member func(name string) error) error {
 	return s.readItems("object", '{', '}', func() error {
 		t, err := s.limitedDecoder().ReadToken()
 		if err != nil {
-			return translateError(err)
+			return s.translateError(err)
 		}
 		name := t.String()
 		if seen[name] {
@@ -76,7 +83,7 @@ func (s *Reader) Array(element func() error) error { return s.readItems("array",
 func (s *Reader) readItems(container string, begin, end jsontext.Kind, next func() error) error {
 	switch t, err := s.limitedDecoder().ReadToken(); {
 	case err != nil:
-		return translateError(err)
+		return s.translateError(err)
 	case t.Kind() != begin:
 		return fmt.Errorf("malformed JSON: expected a JSON %s, but got %v", container, t)
 	}
@@ -86,7 +93,7 @@ func (s *Reader) readItems(container string, begin, end jsontext.Kind, next func
 		}
 	}
 	_, err := s.decoder.ReadToken()
-	return translateError(err)
+	return s.translateError(err)
 }
 
 // Value decodes the next value into v. It returns an error if the value exceeds about 64 KiB, or contains unknown
@@ -96,13 +103,13 @@ func (s *Reader) Value(v any) error {
 	if err == nil {
 		err = json.Unmarshal(text, v, s.decoder.Options())
 	}
-	return translateError(err)
+	return s.translateError(err)
 }
 
 // Skip skips the next value. It may have any length.
 func (s *Reader) Skip() error {
 	s.in.N = math.MaxInt64
-	return translateError(s.decoder.SkipValue())
+	return s.translateError(s.decoder.SkipValue())
 }
 
 // End reads the rest of the input, and returns an error unless it is all white space.
@@ -111,22 +118,21 @@ func (s *Reader) End() error {
 	case err == io.EOF:
 		return nil
 	case err != nil:
-		return translateError(err)
+		return s.translateError(err)
 	default:
 		return fmt.Errorf("malformed JSON: unexpected %v after the top-level value", t)
 	}
 }
 
 // translateError converts the decoder's error into a clearer one. It returns nil and file errors unchanged.
-func translateError(err error) error {
-	if fileError, ok := errors.AsType[*fs.PathError](err); ok {
-		return fileError
+func (s *Reader) translateError(err error) error {
+	if s.in.err != nil && errors.Is(err, s.in.err) {
+		err = s.in.err // without the decoder's wrapper
 	}
+	_, isFileError := errors.AsType[*fs.PathError](err)
 	switch {
-	case err == nil:
-		return nil
-	case errors.Is(err, errTooLong):
-		return errTooLong
+	case err == nil || isFileError || err == errTooLong:
+		return err
 	case err == io.EOF || errors.Is(err, io.ErrUnexpectedEOF):
 		return errTruncated
 	}

@@ -3,10 +3,14 @@ package jsonstream
 import (
 	"encoding/json"
 	"errors"
+	"fmt"
+	"io"
+	"io/fs"
 	"reflect"
 	"runtime"
 	"strings"
 	"testing"
+	"testing/iotest"
 
 	_ "github.com/shardfeed/shardfeed/internal/testsupport/testenv"
 )
@@ -117,5 +121,14 @@ func TestEveryPrefixIsCalledTruncated(t *testing.T) {
 		if err := in.Object(func(string) error { return in.Skip() }); err != errTruncated {
 			t.Errorf("%s: got %v, want %v", text[:n], err, errTruncated)
 		}
+	}
+}
+
+// Callers recognize storage failures by the errors that wrap a file's error.
+func TestFileErrorIsReturnedUnchanged(t *testing.T) {
+	want := fmt.Errorf("outer: %w", &fs.PathError{Op: "read", Path: "a.json", Err: fs.ErrPermission})
+	in := New(io.MultiReader(strings.NewReader(`{"a": [1,`), iotest.ErrReader(want)))
+	if got := in.Object(func(string) error { return in.Skip() }); got != want {
+		t.Errorf("got %v, want %v", got, want)
 	}
 }
