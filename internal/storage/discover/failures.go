@@ -21,22 +21,14 @@ import (
 // A search looks at many optional files, such as logs, cards and markers, and continues if one cannot be read. This
 // file makes sure that such a failure is reported, whichever check has met it.
 
-// failureLog records the storage failures during a search, and the warnings that may already describe them.
+// failureLog records the storage failures during a search.
 type failureLog struct {
 	mu       sync.Mutex
 	failures []error
-	warnings []string
 }
 
-// watch returns a context that adds its failures to the log, and makes notes add their text to it too.
-func (l *failureLog) watch(ctx context.Context, notes *note.Sink) context.Context {
-	parent := *notes
-	*notes = parent.Redirect(func(n note.Note) {
-		parent.Add(n)
-		l.mu.Lock()
-		defer l.mu.Unlock()
-		l.warnings = append(l.warnings, n.Text)
-	})
+// watch returns a context that adds its failures to the log.
+func (l *failureLog) watch(ctx context.Context) context.Context {
 	return source.WatchFailures(ctx, func(err error) {
 		if fault.IsStorageFailure(err) {
 			l.mu.Lock()
@@ -53,7 +45,7 @@ func (l *failureLog) count() int {
 	return len(l.failures)
 }
 
-// unreported returns the failures that neither a warning nor result mentions. result is the error of the search s,
+// unreported returns the failures that result does not wrap. result is the error of the search s,
 // which is nil if the search could not start.
 func (l *failureLog) unreported(s *search, result error) []error {
 	l.mu.Lock()
@@ -61,10 +53,8 @@ func (l *failureLog) unreported(s *search, result error) []error {
 	if fault.IsStorageFailure(result) {
 		return nil
 	}
-	messages := append(slices.Clip(l.warnings), fmt.Sprint(result))
 	return slices.DeleteFunc(slices.Clone(l.failures), func(err error) bool {
-		isReported := slices.ContainsFunc(messages, func(message string) bool { return strings.Contains(message, err.Error()) })
-		return isReported || s != nil && s.isForbiddenOutside(err)
+		return errors.Is(result, err) || s != nil && s.isForbiddenOutside(err)
 	})
 }
 

@@ -107,7 +107,7 @@ func FindAll(ctx context.Context, name string, opts Options) ([]*Found, error) {
 // runSearch implements Find and FindAll. It reports a storage failure that the search has otherwise passed over.
 func runSearch(ctx context.Context, name string, opts Options, allConfigs bool) (s *search, all []*Found, err error) {
 	var failures failureLog
-	watched := failures.watch(ctx, &opts.Notes)
+	watched := failures.watch(ctx)
 	if s, err = startSearch(watched, name, opts); err == nil {
 		s.failures = &failures
 		all, err = s.find(watched, allConfigs)
