@@ -2,8 +2,9 @@
 
 A run of shardfeed counts only if Go ran all transforms for over 99% of the samples. The other loaders do different
 work. DALI runs on the CPU, and its color_twist does less than ColorJitter. albumentations resizes without antialiasing,
-and picks 2 of 14 similar operations in place of RandAugment. TurboLoader reads one tar file, can't combine its random
-crop with other augmentation, and indexes arrays without a sampler or a Dataset.
+and picks 2 of 14 similar operations in place of RandAugment. TurboLoader reads the images from one tar file, and
+cannot combine its random crop with other augmentations. For in-memory tensors, TurboLoader indexes the arrays
+directly, so it has no sampler or Dataset overhead.
 """
 
 import importlib

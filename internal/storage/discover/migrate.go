@@ -14,8 +14,8 @@ import (
 	"github.com/shardfeed/shardfeed/internal/storage/source"
 )
 
-// This file recognizes the directories that earlier releases read differently, so that a position which
-// they have saved is not applied to other rows. See package correction.
+// This file detects directories whose rows or labels differ from those that earlier releases read, and reports a
+// correction for them (see package correction). Otherwise a checkpoint from such a release would resume at the wrong rows.
 
 // noteSkippedClutter records a correction if v0.12.0 read some of the clutter that the listing has skipped, along with
 // the selected files of config c.

@@ -7,8 +7,8 @@ import (
 	"github.com/shardfeed/shardfeed/internal/storage/note"
 )
 
-// This file recognizes the archives that v0.12.0 read differently, so that a position which
-// it has saved is not applied to other rows. See package correction.
+// This file detects archives whose rows differ from those that v0.12.0 read, and reports a correction for them (see
+// package correction). Otherwise a checkpoint from that release would resume at the wrong rows.
 
 // noteClutter records the correction for omitting m, if v0.12.0 read it.
 func (m *tarMember) noteClutter(notes note.Sink) {
