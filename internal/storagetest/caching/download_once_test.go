@@ -30,18 +30,18 @@ func generateTextFiles(ext, header string, formatLine func(row int, text string)
 // and the cache directory.
 func checkSharedCache(t *testing.T, files map[string]string, optionSets ...storage.Options) (bytes int64, cache string) {
 	t.Helper()
-	store, cache := storagetest.NewRecordingServer(t, storagetest.WriteFiles(t, t.TempDir(), files)), t.TempDir()
-	url := store.BaseURL + storagetest.BracePattern(files)
+	dir, pattern, cache := storagetest.WriteFiles(t, t.TempDir(), files), storagetest.BracePattern(files), t.TempDir()
+	// The reads with an empty cache have their own server. When one of them fails, it cancels its other requests, and
+	// the server may still answer those after the read has returned.
+	store, reference := storagetest.NewRecordingServer(t, dir), storagetest.NewRecordingServer(t, dir)
 	for i, opts := range optionSets {
-		want, wantErr := storagetest.SummarizeDataset(t, url, opts)
-		store.Reset()
+		want, wantErr := storagetest.SummarizeDataset(t, reference.BaseURL+pattern, opts)
 		opts.Cache = cache
-		if got, err := storagetest.SummarizeDataset(t, url, opts); got != want || (err == nil) != (wantErr == nil) {
+		if got, err := storagetest.SummarizeDataset(t, store.BaseURL+pattern, opts); got != want || (err == nil) != (wantErr == nil) {
 			t.Errorf("table %d: got %v\n%.600s\nwant %v\n%.600s", i, err, got, wantErr, want)
 		}
-		bytes += store.Bytes("")
 	}
-	return bytes, cache
+	return store.Bytes(""), cache
 }
 
 // With Options.KeepDownloads, remote JSON files are downloaded only once, even if they are read both with nested
