@@ -28,7 +28,6 @@ func TestPackDownloadsRemoteChatsOnlyForLikelyErrors(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	server := testserver.Dir(t, dir)
 	for packing, want := range map[engine.Packing]int{
 		{Length: 8, LossMask: "completion_mask"}:                     0,
 		{Length: 6, LossMask: "completion_mask", TooLong: "drop"}:    0,
@@ -36,7 +35,7 @@ func TestPackDownloadsRemoteChatsOnlyForLikelyErrors(t *testing.T) {
 		{Length: 6, LossMask: "completion_mask"}:                     1,
 		{Length: 8}:                                                  1,
 	} {
-		server.Reset()
+		server := testserver.Dir(t, dir) // a shared server might still receive the requests that Close has canceled
 		cfg := engine.Config{BatchSize: 2}
 		cfg.Cache = t.TempDir()
 		openDataset(t, engine.Files(server.URL+"/chats.index", storage.Options{}).Pack(packing), cfg).Close()
