@@ -21,19 +21,25 @@ import (
 // A search looks at many optional files, such as logs, cards and markers, and continues if one cannot be read. This
 // file makes sure that such a failure is reported, whichever check has met it.
 
+// A failure is a storage error, with the file, directory or pattern whose request has failed.
+type failure struct {
+	name string
+	err  error
+}
+
 // failureLog records the storage failures during a search.
 type failureLog struct {
 	mu       sync.Mutex
-	failures []error
+	failures []failure
 }
 
 // watch returns a context that adds its failures to the log.
 func (l *failureLog) watch(ctx context.Context) context.Context {
-	return source.WatchFailures(ctx, func(err error) {
+	return source.WatchFailures(ctx, func(name string, err error) {
 		if fault.IsStorageFailure(err) {
 			l.mu.Lock()
 			defer l.mu.Unlock()
-			l.failures = append(l.failures, err)
+			l.failures = append(l.failures, failure{name, err})
 		}
 	})
 }
@@ -47,32 +53,32 @@ func (l *failureLog) count() int {
 
 // unreported returns the failures that result does not wrap. result is the error of the search s,
 // which is nil if the search could not start.
-func (l *failureLog) unreported(s *search, result error) []error {
+func (l *failureLog) unreported(s *search, result error) []failure {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if fault.IsStorageFailure(result) {
 		return nil
 	}
-	return slices.DeleteFunc(slices.Clone(l.failures), func(err error) bool {
-		return errors.Is(result, err) || s != nil && s.isForbiddenOutside(err)
+	return slices.DeleteFunc(slices.Clone(l.failures), func(f failure) bool {
+		return errors.Is(result, f.err) || s != nil && s.isForbiddenOutside(f.err)
 	})
 }
 
 // reportFailures raises a doubt about d if one of failures may have hidden a file that describes the dataset.
 // Otherwise, or if the user has settled that doubt, it warns.
-func (s *search) reportFailures(d *Found, failures []error) error {
+func (s *search) reportFailures(d *Found, failures []failure) error {
 	if i := slices.IndexFunc(failures, s.mayHideDescription); i >= 0 && d.Index == nil {
 		mayHaveLog := slices.ContainsFunc(d.Files, func(f source.File) bool { return tablelog.MayBelongToTable(&f) })
 		d.Choice.HasLog = d.Choice.HasLog || mayHaveLog
 		s.doubt(note.Doubt{
-			Cause:  fmt.Sprintf("%s: cannot read a file or directory that may affect which rows belong to the dataset: %v", s.path, failures[i]),
+			Cause:  fmt.Sprintf("%s: cannot read a file or directory that may affect which rows belong to the dataset: %v", s.path, failures[i].err),
 			Advice: "make it readable, and try again",
 		})
 		if err := s.settleDoubts(d); err != nil {
 			return err
 		}
 	}
-	s.Notes.Warnf("%s: cannot read a file or directory near the data, so it was not checked: %v", s.path, failures[0])
+	s.Notes.Warnf("%s: cannot read a file or directory near the data, so it was not checked: %v", s.path, failures[0].err)
 	return nil
 }
 
@@ -82,22 +88,20 @@ var (
 	logDir     = lazy.Regexp(`(^|/)_(delta_log|spark_metadata|started_|committed_)`)
 )
 
-// mayHideDescription reports whether the storage failure err may concern a log, a dataset card or a marker.
-func (s *search) mayHideDescription(err error) bool {
+// mayHideDescription reports whether f may concern a log, a dataset card or a marker.
+func (s *search) mayHideDescription(f failure) bool {
 	if s.files[0].IsFromCachedListing() { // the server is unreachable, and whatever earlier runs have found is cached too
 		return false
 	}
-	message := err.Error()
-	if failed, ok := errors.AsType[*fs.PathError](err); ok {
+	if failed, ok := errors.AsType[*fs.PathError](f.err); ok {
 		rel := strings.TrimPrefix(cleanPath(failed.Path), s.base)
 		if skippedDir().MatchString(rel) && !logDir().MatchString(rel) {
 			return false
 		}
 	}
 	// A listed file is reported by its reader, or is not needed.
-	return !slices.ContainsFunc(s.files, func(f source.File) bool {
-		return strings.Contains(message, f.Name+":") && path.Base(f.Name) != "README.md"
-	})
+	isListed := slices.ContainsFunc(s.files, func(file source.File) bool { return file.Name == f.name })
+	return !isListed || path.Base(f.name) == "README.md"
 }
 
 // isForbiddenOutside reports whether err denies access to a local file that is not below the dataset's path. Users often

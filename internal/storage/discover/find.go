@@ -116,7 +116,7 @@ func runSearch(ctx context.Context, name string, opts Options, allConfigs bool) 
 	switch unreported := failures.unreported(s, err); {
 	case len(unreported) == 0:
 	case err != nil: // the failure may be the true cause
-		return nil, nil, fmt.Errorf("%w (this may be due to an earlier error: %w)", err, unreported[0])
+		return nil, nil, fmt.Errorf("%w (this may be due to an earlier error: %w)", err, unreported[0].err)
 	case len(all) > 0:
 		err = s.reportFailures(all[0], unreported)
 	}

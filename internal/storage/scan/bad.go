@@ -190,7 +190,7 @@ func (e storageError) Unwrap() error { return e.error }
 // storageError, because a decoder may misreport it as corrupt data.
 func detectStorageErrors(ctx context.Context, read func(context.Context) error) error {
 	var first atomic.Pointer[error]
-	err := read(source.WatchFailures(ctx, func(err error) { first.CompareAndSwap(nil, &err) }))
+	err := read(source.WatchFailures(ctx, func(_ string, err error) { first.CompareAndSwap(nil, &err) }))
 	if cause := first.Load(); err != nil && cause != nil {
 		return storageError{fault.MarkUnreadable(*cause)}
 	}

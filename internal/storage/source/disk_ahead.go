@@ -107,7 +107,7 @@ func (a *readAheadReader) fill(maxBytes int64) error {
 		return err
 	})
 	if err == io.EOF { // the file was truncated, but the mount still reports its old size
-		return reportFailure(a.file.ctx, changedError(a.file.listed.Name))
+		return reportFailure(a.file.ctx, a.file.listed.Name, changedError(a.file.listed.Name))
 	}
 	if err == nil {
 		a.unread = *a.buffer

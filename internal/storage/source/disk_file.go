@@ -171,7 +171,7 @@ func (f *diskFile) readUncached(b []byte, off int64) (n int, err error) {
 			return err
 		})
 	})
-	return n, reportFailure(f.ctx, err)
+	return n, reportFailure(f.ctx, f.listed.Name, err)
 }
 
 func (f *diskFile) read(h *handle, b []byte, off int64) (int, error) {

@@ -207,7 +207,7 @@ func (w walker) listEntry(ctx context.Context, rel string, ancestors []directory
 			}
 		}
 		if fault.IsStorageFailure(err) {
-			reportFailure(ctx, err)
+			reportFailure(ctx, w.Base+rel, err)
 		}
 		if err != nil { // hidden files aren't data, so the listing goes on without them
 			return nil, nil

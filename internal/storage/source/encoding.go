@@ -108,7 +108,7 @@ func Measure(ctx context.Context, f File) (File, error) {
 		return &measured, err
 	})
 	if err != nil {
-		return f, reportFailure(ctx, err)
+		return f, reportFailure(ctx, f.Name, err)
 	}
 	f.Size, f.isMeasured = measured.Size, true
 	f.indexed = nil // the index records the compressed size, which no longer matches

@@ -67,7 +67,7 @@ func TailSum(ctx context.Context, f File) (uint32, error) {
 func sumFrom(ctx context.Context, open func(context.Context, File) (Reader, error), f File, off int64) (uint32, error) {
 	r, err := open(ctx, f)
 	if err != nil {
-		return 0, reportFailure(ctx, err)
+		return 0, reportFailure(ctx, f.Name, err)
 	}
 	defer r.Close()
 	sum := crc32.New(remote.Castagnoli)
@@ -161,7 +161,7 @@ func VerifyUploaded(ctx context.Context, f File) error {
 	if !f.wasUploaded() {
 		return nil
 	} else if err := f.recordDownload(nil, 0); err != nil {
-		return reportFailure(ctx, fmt.Errorf("%s: %w", f.Name, err))
+		return reportFailure(ctx, f.Name, fmt.Errorf("%s: %w", f.Name, err))
 	}
 	f.indexed.mu.Lock()
 	gaps, isTailChecked, size := f.indexed.gaps, f.indexed.isTailChecked, int64(0)
@@ -185,7 +185,7 @@ func VerifyUploaded(ctx context.Context, f File) error {
 		if n, err := r.ReadAt(b, gap[0]); n < len(b) {
 			return err
 		} else if err := f.recordDownload(b, gap[0]); err != nil {
-			return reportFailure(ctx, fmt.Errorf("%s: %w", f.Name, err))
+			return reportFailure(ctx, f.Name, fmt.Errorf("%s: %w", f.Name, err))
 		}
 	}
 	return nil

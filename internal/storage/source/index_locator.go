@@ -100,7 +100,7 @@ func (l *Locator) Dir() string { return l.candidates[0].dir }
 func (l *Locator) Files(ctx context.Context, numbers []int) ([]File, error) {
 	h, err := l.chosenDir.Get(ctx, "", nil, func() (*dataDir, error) { return l.findDataDir(ctx, numbers[0]) })
 	if err != nil {
-		return nil, reportFailure(ctx, err)
+		return nil, reportFailure(ctx, l.Dir(), err)
 	}
 	files := make([]File, len(numbers))
 	for k, i := range numbers {

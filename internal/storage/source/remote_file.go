@@ -133,7 +133,7 @@ func (r *remoteFile) readFull(b []byte, off int64) error {
 		err = r.file.recordDownload(b, off)
 	}
 	if err != nil {
-		return reportFailure(r.ctx, r.file.wrapError(err))
+		return reportFailure(r.ctx, r.file.Name, r.file.wrapError(err))
 	}
 	return nil
 }

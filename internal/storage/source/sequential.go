@@ -168,7 +168,7 @@ func (s *sequentialReader) advance() error {
 	}
 	if err != nil {
 		s.file.session.ranges.clear() // the cache may hold the corrupt data
-		return reportFailure(s.file.ctx, s.file.file.wrapError(err))
+		return reportFailure(s.file.ctx, s.file.file.Name, s.file.file.wrapError(err))
 	}
 	return nil
 }

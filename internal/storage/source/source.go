@@ -9,6 +9,7 @@ import (
 	"io/fs"
 	"os"
 	"path"
+	"path/filepath"
 	"slices"
 	"strings"
 
@@ -114,7 +115,7 @@ func ListAll(ctx context.Context, path string, lost LostHandlers) ([]File, error
 			return err
 		})
 		if fault.IsTransient(statErr) {
-			return nil, reportFailure(ctx, statErr)
+			return nil, reportFailure(ctx, path, statErr)
 		}
 		isLiteral = statErr == nil
 	}
@@ -135,7 +136,7 @@ func ListAll(ctx context.Context, path string, lost LostHandlers) ([]File, error
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, err
 	} else if err != nil {
-		return nil, reportFailure(ctx, err)
+		return nil, reportFailure(ctx, path, err)
 	}
 	files, skipped := dropClutter(l.merge(ctx, path, found), names)
 	if skipped != nil && !slices.ContainsFunc(files, func(f File) bool { return !f.Hidden }) {
@@ -242,7 +243,8 @@ func Sibling(ctx context.Context, f File, name string) (File, error) {
 	g, err := p.sibling(ctx, f, name)
 	g.listing = f.listing
 	if !errors.Is(err, fs.ErrNotExist) {
-		err = reportFailure(ctx, err)
+		dir, _ := filepath.Split(f.Name)
+		err = reportFailure(ctx, dir+name, err)
 	}
 	return reportSibling(ctx, g, err)
 }
@@ -258,7 +260,7 @@ func firstFile(files []File, err error) (File, error) {
 // Open opens a file returned by List. Reads fail if the file has changed since it was listed, or once ctx is done.
 func Open(ctx context.Context, f File) (Reader, error) {
 	r, err := open(ctx, f)
-	return r, reportFailure(ctx, err)
+	return r, reportFailure(ctx, f.Name, err)
 }
 
 func open(ctx context.Context, f File) (Reader, error) {

@@ -38,8 +38,8 @@ type failuresKey struct{}
 
 // WatchFailures returns a context in which onFailure is called when the storage fails to list files, or to deliver
 // the listed version of a file. This identifies I/O errors even if the caller ignores them, or a decoder reports them
-// as corrupt data. onFailure may be called concurrently.
-func WatchFailures(ctx context.Context, onFailure func(error)) context.Context {
+// as corrupt data. name is the file, directory or pattern that was requested. onFailure may be called concurrently.
+func WatchFailures(ctx context.Context, onFailure func(name string, err error)) context.Context {
 	return context.WithValue(ctx, failuresKey{}, onFailure)
 }
 
@@ -50,15 +50,15 @@ func IsOutage(err error) bool {
 
 // reportFailure passes a storage error to the callback registered with WatchFailures, if any, and returns err
 // unchanged.
-func reportFailure(ctx context.Context, err error) error {
+func reportFailure(ctx context.Context, name string, err error) error {
 	if err == nil || err == io.EOF {
 		return err
 	}
 	if ctx.Err() != nil || errors.Is(err, ErrDecompressed) { // not a storage failure
 		return err
 	}
-	if onFailure, ok := ctx.Value(failuresKey{}).(func(error)); ok {
-		onFailure(err)
+	if onFailure, ok := ctx.Value(failuresKey{}).(func(string, error)); ok {
+		onFailure(name, err)
 	}
 	return err
 }
