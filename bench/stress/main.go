@@ -23,6 +23,8 @@ import (
 	"slices"
 	"syscall"
 	"time"
+
+	"github.com/shardfeed/shardfeed/internal/measuring/child"
 )
 
 // config holds the settings of the measures.
@@ -94,8 +96,8 @@ func main() {
 	defer stop()
 	self, err := os.Executable()
 	c.Program = []string{self}
-	if text := os.Getenv(taskVariable); text != "" {
-		err = runTask(ctx, text)
+	if child.HasTask() {
+		err = runTask(ctx)
 	} else if flag.NArg() == 0 {
 		printUsage()
 	} else if err == nil {

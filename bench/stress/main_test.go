@@ -6,13 +6,14 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/shardfeed/shardfeed/internal/measuring/child"
 	"github.com/shardfeed/shardfeed/internal/testsupport/long"
 	_ "github.com/shardfeed/shardfeed/internal/testsupport/testenv"
 )
 
 // TestMain runs the tests, or a task if a measure started the test binary as a subprocess.
 func TestMain(m *testing.M) {
-	if os.Getenv(taskVariable) != "" {
+	if child.HasTask() {
 		main()
 		return
 	}

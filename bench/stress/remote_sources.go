@@ -15,6 +15,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/shardfeed/shardfeed/internal/measuring"
+	"github.com/shardfeed/shardfeed/internal/measuring/child"
 	pipe "github.com/shardfeed/shardfeed/pipeline"
 	"github.com/shardfeed/shardfeed/shards"
 )
@@ -72,7 +73,7 @@ func (run sourcesRun) measure(ctx context.Context, c config, s *store, indexed b
 	began := time.Now()
 	for i := range run.ranks {
 		rank.Rank = i
-		process := task{Mixture: &rank, Seed: c.Seed}.newChild(program)
+		process := child.ForTask(program, task{Mixture: &rank, Seed: c.Seed})
 		process.Env = append(process.Env, localRankEnv(i, run.ranks)...)
 		process.Stdout = notifyWriter(sync.OnceFunc(func() { paused <- process.Stdin }))
 		if err := process.Start(ctx); err != nil {

@@ -3,7 +3,6 @@ package main
 import (
 	"bytes"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"time"
@@ -11,9 +10,6 @@ import (
 	"github.com/shardfeed/shardfeed/internal/measuring"
 	"github.com/shardfeed/shardfeed/internal/measuring/child"
 )
-
-// taskVariable is the environment variable that passes a JSON-encoded task to a subprocess.
-const taskVariable = "SHARDFEED_BENCH"
 
 // A task describes the work of a subprocess. One of its first three fields is set.
 type task struct {
@@ -23,12 +19,11 @@ type task struct {
 	Seed    uint64
 }
 
-// runTask executes a JSON-encoded task in this process.
-func runTask(ctx context.Context, text string) error {
-	var t task
-	switch err := json.Unmarshal([]byte(text), &t); {
+// runTask executes the task that the parent has passed to this process.
+func runTask(ctx context.Context) error {
+	switch t, err := child.ReadTask[task](); {
 	case err != nil:
-		return fmt.Errorf("invalid task in environment variable %s: %w", taskVariable, err)
+		return err
 	case t.First != nil:
 		return t.First.run(ctx, t.Seed)
 	case t.Mixture != nil:
@@ -37,12 +32,6 @@ func runTask(ctx context.Context, text string) error {
 		return t.Table.run(ctx)
 	}
 	return errors.New("the task is empty")
-}
-
-// newChild returns an unstarted subprocess in which program will execute t.
-func (t task) newChild(program []string) *child.Process {
-	text, _ := json.Marshal(t) // a task has only strings, numbers and booleans
-	return &child.Process{Args: program, Env: []string{taskVariable + "=" + string(text)}}
 }
 
 // usage describes the resources consumed by a subprocess.
@@ -54,7 +43,7 @@ type usage struct {
 // runChild runs t in a subprocess, waits for it to exit, and returns its resource usage.
 func (c config) runChild(ctx context.Context, t task) (usage, error) {
 	var report bytes.Buffer
-	process := t.newChild(c.Program)
+	process := child.ForTask(c.Program, t)
 	process.Stdout = &report
 	began := time.Now()
 	if err := process.Start(ctx); err != nil {

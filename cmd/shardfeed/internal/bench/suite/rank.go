@@ -3,17 +3,11 @@ package suite
 import (
 	"cmp"
 	"context"
-	"encoding/json"
-	"fmt"
-	"os"
 
 	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/bench/workload"
 	"github.com/shardfeed/shardfeed/internal/measuring/child"
 	"github.com/shardfeed/shardfeed/trainer/ranks/local"
 )
-
-// taskVariable is the environment variable that passes a JSON-encoded task to a subprocess.
-const taskVariable = "SHARDFEED_BENCH"
 
 // A task describes the work of a benchmark subprocess, which executes it by calling Rank.
 type task struct {
@@ -23,31 +17,9 @@ type task struct {
 	Batch         int `json:",omitempty"` // batch size per rank; 0 means the workload's default
 }
 
-// env returns the task as an environment variable, NAME=value.
-func (t task) env() string {
-	text, err := json.Marshal(t)
-	if err != nil {
-		panic(err)
-	}
-	return taskVariable + "=" + string(text)
-}
-
-// newChild returns an unstarted subprocess that will execute t. program must be a command that calls Rank.
-func (t task) newChild(program []string) *child.Process {
-	return &child.Process{Args: program, Env: []string{t.env()}}
-}
-
-// readTask returns the task that the parent has passed to this process.
-func readTask() (t task, err error) {
-	if err := json.Unmarshal([]byte(os.Getenv(taskVariable)), &t); err != nil {
-		return t, fmt.Errorf("bench: invalid task in environment variable %s: %w; this command is for internal use by benchmarks", taskVariable, err)
-	}
-	return t, nil
-}
-
 // Rank is the entry point of a benchmark subprocess. The command in Config.Program must call it.
 func Rank(ctx context.Context) error {
-	t, err := readTask()
+	t, err := child.ReadTask[task]()
 	if err != nil {
 		return err
 	}

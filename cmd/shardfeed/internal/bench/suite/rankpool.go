@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 	"runtime"
 
+	"github.com/shardfeed/shardfeed/internal/measuring/child"
 	"github.com/shardfeed/shardfeed/trainer/ranks/local"
 	"github.com/shardfeed/shardfeed/trainer/ranks/rendezvous"
 )
@@ -64,7 +65,7 @@ func (p *rankPool) runProcesses(ctx context.Context, program []string, t task) e
 	}
 	defer os.RemoveAll(dir)
 	t.File = filepath.Join(dir, "ranks")
-	other := t.newChild(program)
+	other := child.ForTask(program, t)
 	if err := other.Start(ctx); err != nil {
 		return err
 	}

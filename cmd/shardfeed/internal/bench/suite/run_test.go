@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/bench/workload"
+	"github.com/shardfeed/shardfeed/internal/measuring/child"
 	"github.com/shardfeed/shardfeed/internal/testsupport/long"
 	_ "github.com/shardfeed/shardfeed/internal/testsupport/testenv"
 	"github.com/shardfeed/shardfeed/trainer/ranks/launch"
@@ -19,7 +20,7 @@ import (
 // TestMain runs the tests, or acts as a rank if a benchmark started the test binary as a subprocess.
 func TestMain(m *testing.M) {
 	launch.Init()
-	if os.Getenv(taskVariable) != "" {
+	if child.HasTask() {
 		shrinkBenchmarkSizes()
 		if err := runSubprocess(context.Background()); err != nil {
 			fmt.Fprintln(os.Stderr, err)
@@ -32,7 +33,7 @@ func TestMain(m *testing.M) {
 }
 
 func runSubprocess(ctx context.Context) error {
-	if t, err := readTask(); err == nil && t.File == "" {
+	if t, err := child.ReadTask[task](); err == nil && t.File == "" {
 		return t.runLaunched(ctx)
 	}
 	return Rank(ctx)

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/bench/workload"
+	"github.com/shardfeed/shardfeed/internal/measuring/child"
 	"github.com/shardfeed/shardfeed/internal/waiting/clock"
 	"github.com/shardfeed/shardfeed/trainer/ranks/launch"
 	"github.com/shardfeed/shardfeed/trainer/ranks/local"
@@ -101,7 +102,7 @@ func launchTime(ctx context.Context, program []string, t task) (seconds float64,
 	}
 	defer out.Close()
 	begin := time.Now()
-	err = launch.Run(ctx, launch.Config{Nproc: 2, Args: program, Env: append(os.Environ(), t.env()), Stdout: in, Stderr: os.Stderr})
+	err = launch.Run(ctx, launch.Config{Nproc: 2, Args: program, Env: append(os.Environ(), child.ForTask(program, t).Env...), Stdout: in, Stderr: os.Stderr})
 	in.Close()
 	if err != nil {
 		return 0, err
