@@ -68,15 +68,13 @@ func Open(path string, opts Options) (*Table, error) {
 	t.categories = cache.Categories(rows)
 	t.setRows(rows)
 	t.setTraits(path, found, given)
-	matrix := opts.readOptions().CatchAllMatrix()
-	if err := opts.inherited.matrix.Check(path, matrix, t.traits.Members[matrix], opts.Warn); err != nil {
+	types, _ := cache.TypesOf(rows)
+	if err := t.compareMatrixWithTraining(path, opts, types); err != nil {
 		return nil, errors.Join(err, t.Close())
 	}
-	types, _ := cache.TypesOf(rows)
 	if err := opts.checkDeclaredTypes(path, t, types); err != nil {
 		return nil, errors.Join(err, t.Close())
 	}
-	t.version += opts.inherited.matrix.VersionSuffix(t.traits.Members[matrix], types)
 	t.checkNestedFill(path, given.WithDefaults())
 	t.traits.HasUnknownTime = hasUnknownTime
 	t.traits.Corrections = opts.corrections()
@@ -225,10 +223,10 @@ func OpenPart(part format.Part, opts Options) (*Table, error) {
 	}
 	hashes, _ := opts.splitTypes()
 	part = opts.timeUnits().Part(hashes.Part(part))
-	rows, types, err := cache.DecodeInMemory(opts.Context, opts.Notes, part, nil, opts.readOptions())
+	rows, types, err := cache.DecodeInMemory(opts.Context, part, nil, opts.readOptions())
 	if needsFloat, ok := errors.AsType[*mapped.NeedsFloat](err); ok {
 		opts.Warn(floatConversionWarning(needsFloat.Columns))
-		rows, types, err = cache.DecodeInMemory(opts.Context, opts.Notes, part, needsFloat.Columns, opts.readOptions())
+		rows, types, err = cache.DecodeInMemory(opts.Context, part, needsFloat.Columns, opts.readOptions())
 	}
 	if err != nil {
 		return nil, err

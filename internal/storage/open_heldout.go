@@ -290,3 +290,12 @@ func noteChangedCodes(path string, found *discover.Found, inherited map[string][
 		}
 	}
 }
+
+// compareMatrixWithTraining checks the automatically selected columns of t's matrix against the training split, and
+// adds their order to t's version. types lists the columns in their stored order.
+func (t *Table) compareMatrixWithTraining(path string, opts Options, types []format.Column) error {
+	name := opts.readOptions().CatchAllMatrix()
+	members := t.traits.Members[name]
+	t.version += opts.inherited.matrix.VersionSuffix(members, types)
+	return opts.inherited.matrix.Check(path, name, members, opts.Warn)
+}

@@ -117,8 +117,7 @@ func newStream(path string, opts Options, mode openMode, cfg scan.Config) (_ *St
 			s.template.traits.Moves = scan.ColumnPermutation(s.inner.Head.Columns(), s.inner.Types(), opts.readOptions().Selection)
 		}
 		s.head = s.newWindowTable(s.inner.Head)
-		matrix := opts.readOptions().CatchAllMatrix()
-		if err := opts.inherited.matrix.Check(path, matrix, s.head.traits.Members[matrix], opts.Warn); err != nil {
+		if err := s.head.compareMatrixWithTraining(path, opts, s.inner.Types()); err != nil {
 			return nil, errors.Join(err, s.Close())
 		}
 		if sourceFormatName(found) != "jsonl" { // the later rows of a JSON column may have the declared type
@@ -130,7 +129,6 @@ func newStream(path string, opts Options, mode openMode, cfg scan.Config) (_ *St
 			return nil, errors.Join(err, s.Close())
 		}
 		s.template.traits.FixedLists, s.template.traits.Corrections = s.head.traits.FixedLists, s.head.traits.Corrections
-		s.head.version += opts.inherited.matrix.VersionSuffix(s.head.traits.Members[matrix], s.inner.Types())
 		s.head.warnUnknownFillKeys(path, opts)
 	}
 	return s, nil

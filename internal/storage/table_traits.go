@@ -154,9 +154,4 @@ func (t *Table) setColumnTraits(rows mapped.Reader) {
 
 // TimeUnits returns the unit of each date, time or duration column, keyed by the column's name in the files.
 // The unit of a date is one day.
-func (t *Table) TimeUnits() (map[string]time.Duration, error) {
-	return maps.Clone(t.traits.Units), nil
-}
-
-// TimeUnits is like [Table.TimeUnits].
 func (s *Stream) TimeUnits() map[string]time.Duration { return format.TimeUnits(s.inner.Types()) }

@@ -186,8 +186,7 @@ func TestOnlyDecodedColumnsAreCached(t *testing.T) {
 	must(t, err)
 	masks, err := storageOf(table).LengthsIn(t.Context(), "mask", 3, 6)
 	must(t, err)
-	units, err := storageOf(table).TimeUnits()
-	must(t, err)
+	units := storageOf(table).Traits().Units
 	file, row, err := storageOf(table).Locate(6)
 	must(t, err)
 	got := fmt.Sprint(tags[9:11], masks, units, table.Nulls(), table.Null(2, 5), " ", filepath.Base(file), " ", row)

@@ -9,16 +9,15 @@ import (
 	"github.com/shardfeed/shardfeed/internal/storage/format/ipcfile"
 	"github.com/shardfeed/shardfeed/internal/storage/format/retype"
 	"github.com/shardfeed/shardfeed/internal/storage/mapped"
-	"github.com/shardfeed/shardfeed/internal/storage/note"
 )
 
 // DecodeInMemory decodes part as Open would, but into memory, and returns the table and its column types. The columns
 // named in floats are converted to float64. part.Columns must be set, and part.Read must not reuse buffers between
 // blocks, except for JSON columns.
-func DecodeInMemory(ctx context.Context, notes note.Sink, part format.Part, floats []string, opts mapped.Options) (*mapped.Table, []format.Column, error) {
+func DecodeInMemory(ctx context.Context, part format.Part, floats []string, opts mapped.Options) (*mapped.Table, []format.Column, error) {
 	part = retype.New(retype.Options{Floats: floats}, nil).Part(part)
 	var blocks [][]format.Column
-	err := part.Read(ctx, notes, func(columns []format.Column) error {
+	err := part.Read(ctx, opts.Notes, func(columns []format.Column) error {
 		for i, c := range columns {
 			if c.Kind == ipcfile.JSON {
 				columns[i].Data = slices.Clone(c.Data)

@@ -49,7 +49,7 @@ func (s *search) settleDoubts(d *Found) error {
 		if err != nil && !s.Verifying {
 			return fmt.Errorf("shards: %w", err)
 		} else if err != nil {
-			d.Doubts = append(d.Doubts, note.Note{Kind: note.KindDoubt, File: s.path, Text: err.Error(), Err: err})
+			d.Doubts = append(d.Doubts, err)
 		}
 	}
 	return nil

@@ -75,8 +75,8 @@ type Found struct {
 	Card CardSettings
 	// Choice settles the doubts that arise when the files are read.
 	Choice format.Choice
-	// Doubts contains the doubts for which the files would be refused. It is set only if Options.Verifying is.
-	Doubts []note.Note
+	// Doubts contains the error for each doubt that would refuse the files. It is set only if Options.Verifying is.
+	Doubts []error
 }
 
 // Lost describes a file that was expected in a listing but does not exist.

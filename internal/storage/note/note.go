@@ -18,7 +18,7 @@ const (
 	KindMismatch
 	// KindDottedName reports that a dot in a file name has cut off the key of a sample, which may explain null values.
 	KindDottedName
-	// KindDoubt reports a [Doubt] that does not stop the search, because the files are being verified or were chosen already.
+	// KindDoubt reports a [Doubt] that does not stop the search, because the files were chosen already.
 	KindDoubt
 	// KindCorrection reports a correction. It becomes part of the dataset's traits, and is not shown as a warning.
 	KindCorrection
@@ -29,7 +29,6 @@ type Note struct {
 	Kind       Kind
 	File       string                // the file or directory that a mismatch or doubt concerns
 	Text       string                // the complete message for the user; empty for a correction
-	Err        error                 // for a doubt, the error with which opening the dataset would fail, if any
 	Correction correction.Correction // set only for KindCorrection
 }
 

@@ -71,7 +71,7 @@ func Dataset(path string, opts storage.Options, decode func(image []byte) error,
 		v := verifySubset(ctx, notes, redact.Path(path), found, opts.CacheOptionsFor(found).Format, decode, record)
 		for _, doubt := range found.Doubts {
 			v.Bad++
-			report(newFileProblem(redact.Path(path), doubt.Err))
+			report(newFileProblem(redact.Path(path), doubt))
 		}
 		listed := 0
 		for _, rows := range found.Counts {
