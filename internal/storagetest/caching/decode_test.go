@@ -484,6 +484,17 @@ func TestEmptyFilesAreIgnored(t *testing.T) {
 	}
 }
 
+// The second Open reads no rows and so reports none as skipped. Its error must still name the cause.
+func TestErrorSaysThatAllRowsWereSkipped(t *testing.T) {
+	dir := storagetest.WriteFiles(t, t.TempDir(), map[string]string{"a.jsonl": "{\"id\":\n{\"id\":\n"})
+	opts := storagetest.QuietOptions(t, storage.Options{SkipBad: 5})
+	for range 2 {
+		if _, err := storage.Open(dir, opts); err == nil || !strings.Contains(err.Error(), "has no rows, because all 2 were skipped") {
+			t.Errorf("got %v, want an error about 2 skipped rows", err)
+		}
+	}
+}
+
 // checkIDXDataset opens the dataset at path, calls CheckIDXRows, and closes the table, so that the caller can change
 // its files on Windows too.
 func checkIDXDataset(t *testing.T, path string, opts storage.Options, step batch.Step) {
