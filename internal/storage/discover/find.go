@@ -300,6 +300,9 @@ func (s *search) findInConfig(ctx context.Context, c config, seen map[string]boo
 	}
 	if f.Folder {
 		s.assignClasses(ctx, &d, splits, c.Dir)
+		if err := s.checkLabelsOfList(ctx, &d); err != nil {
+			return nil, err
+		}
 	}
 	if s.Split == EveryFile {
 		return &d, nil

@@ -4,12 +4,16 @@ package discover
 // may name either the classes of one dataset or several datasets.
 
 import (
+	"cmp"
+	"context"
 	"maps"
 	"path/filepath"
 	"slices"
 	"strings"
 
+	"github.com/shardfeed/shardfeed/internal/base/fault"
 	"github.com/shardfeed/shardfeed/internal/files/slashpath"
+	"github.com/shardfeed/shardfeed/internal/remote/redact"
 	"github.com/shardfeed/shardfeed/internal/storage/format/folder"
 	"github.com/shardfeed/shardfeed/internal/storage/note"
 	"github.com/shardfeed/shardfeed/internal/storage/source"
@@ -102,4 +106,29 @@ func classNames(classes map[string]class) []string {
 func warnAboutListedDatasets(notes note.Sink, classes map[string]class) {
 	notes.Warnf("the listed paths are read as several datasets, with classes such as %q; "+
 		"if the outer directories are the classes, open their parent, or a quoted pattern such as 'parent/{cat,dog}'", classNames(classes)[0])
+}
+
+// checkLabelsOfList returns an error if the path lists all samples of a held-out directory, and gives them other labels
+// than that directory has. The user may have chosen these classes in every split. But a shell may also have expanded
+// val/*, which must have the class numbers of the whole training split.
+func (s *search) checkLabelsOfList(ctx context.Context, d *Found) error {
+	dir := cmp.Or(s.base, ".")
+	if !source.IsList(s.path) || s.Split == EveryFile || len(d.Classes) == 0 || len(listableElement(dir, "/").trainingNames()) == 0 {
+		return nil
+	}
+	whole, err := Find(ctx, dir, Options{Format: s.Format, Unread: func(string) {}, Verifying: true})
+	if fault.IsStorageFailure(err) {
+		return err
+	} else if err != nil || whole.Format != d.Format { // the list is not an expansion of this directory
+		return nil
+	}
+	samples := d.Format.RowFiles(whole.Files)
+	listed := classSets{selected: outermostDirs(samples)}
+	hasSameClasses := maps.Equal(listed.selected, outermostDirs(d.Format.RowFiles(d.Files))) // not so in a list of datasets
+	if len(samples) != len(d.Format.RowFiles(d.Files)) || !hasSameClasses || listed.haveSameLabels(d.Classes, whole.Classes) {
+		return nil
+	}
+	return fault.Optionf("shards: %s: the labels are ambiguous, because these are all samples of %s, but the training split has other classes; "+
+		`to use the class numbers of the whole training split, open %[2]s instead; to number only the listed classes, set Options.Split to "*"`,
+		redact.Path(s.path), redact.Path(dir))
 }

@@ -120,6 +120,34 @@ func TestListsOfPathsFindTheirClasses(t *testing.T) {
 	}
 }
 
+// A shell expands val/* to a list. If val lacks a class, the list alone would number the other classes differently
+// than the training split does.
+func TestListOfAllHeldOutSamplesNeverHasOtherLabels(t *testing.T) {
+	dir := storagetest.InDirectory(t, storagetest.Photos("train/ant", "train/cat", "train/dog", "train/owl",
+		"val/cat", "val/dog", "test/ant", "test/cat", "valid/cat", "valid/dog", "valid/owl"))
+	for workingDir, lists := range map[string][]string{
+		".":   {"{val/cat,val/dog}", "{val/cat/,val/dog/}", "{val/cat/0.jpg,val/cat/1.jpg,val/dog/0.jpg,val/dog/1.jpg}"},
+		"val": {"{cat,dog}"},
+	} {
+		t.Chdir(filepath.Join(dir, workingDir))
+		for _, list := range lists {
+			classError(t, list, storage.Options{}, "to use the class numbers of the whole training split, open ")
+		}
+	}
+	t.Chdir(dir)
+	for _, c := range []struct {
+		path, split, want string
+	}{
+		{"val/", "", "cat=1 dog=2"},
+		{"{val/cat,val/dog}", "*", "cat=0 dog=1"},
+		{"val/{cat,dog}", "", "cat=0 dog=1"},
+		{"{valid/cat,valid/dog}", "", "cat=0 dog=1"}, // a choice among the classes
+		{"{test/ant,test/cat}", "", "ant=0 cat=1"},   // both meanings agree
+	} {
+		checkClasses(t, c.path, storage.Options{Split: c.split}, classResult{4, c.want, false})
+	}
+}
+
 func TestSplitsOfListedDatasetsAreNoClasses(t *testing.T) {
 	t.Chdir(storagetest.InDirectory(t, storagetest.Photos("a/train/cat", "a/train/dog", "a/val/cat", "b/train/cat", "b/val/dog")))
 	checkClasses(t, "{a,b}", storage.Options{Split: "all"}, classResult{10, "cat=0 dog=1", true})
