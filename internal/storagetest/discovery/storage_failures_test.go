@@ -122,3 +122,16 @@ func TestBrokenLinkInTableLog(t *testing.T) {
 	}
 	checkOpen(t, dir+"/part-0-tid-1-a.parquet", "")
 }
+
+// A listed file that only an optional check reads causes a warning if it is unreadable, and the dataset opens.
+func TestUnreadableListedFileCausesOnlyAWarning(t *testing.T) {
+	server, bucket := serveBucket(t, map[string]string{"a.jsonl": `{"id":1}` + "\n", "extra.dvc": "outs: []\n"})
+	isPointer := func(r *http.Request) bool { return strings.HasSuffix(r.URL.Path, "/extra.dvc") }
+	server.SetFault(testserver.If(isPointer, testserver.Status(http.StatusTeapot, "Broken")))
+	var warnings []string
+	opts := storage.Options{Cache: t.TempDir(), Timeout: time.Millisecond, Warn: func(text string) { warnings = append(warnings, text) }}
+	storagetest.MustOpen(t, bucket, opts)
+	if got, want := strings.Join(warnings, "\n"), "so it was not checked: "+bucket+"/extra.dvc"; !strings.Contains(got, want) {
+		t.Errorf("got the warnings %q, want %q", got, want)
+	}
+}

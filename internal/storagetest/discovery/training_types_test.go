@@ -150,3 +150,14 @@ func TestFollowingTheTrainingSplitIsACorrection(t *testing.T) {
 		}
 	}
 }
+
+// An unfinished write must not resume after the training split has changed the order of a matrix's columns.
+func TestTrainingMatrixOrderChangesTheVersion(t *testing.T) {
+	dir := writeSplitFiles(t, "train.csv", "a,b\n1,2\n", "test.csv", "b,a\n2,1\n")
+	opts := storagetest.QuietOptions(t, storage.Options{Split: "test", Matrices: map[string][]string{"x": nil}})
+	reordered := storagetest.MustOpen(t, dir, opts).Version()
+	storagetest.WriteFiles(t, dir, map[string]string{"train.csv": "b,a\n20,10\n"})
+	if stored := storagetest.MustOpen(t, dir, opts).Version(); stored == reordered {
+		t.Errorf("both column orders have the version %q", stored)
+	}
+}

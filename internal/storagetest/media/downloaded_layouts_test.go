@@ -146,6 +146,8 @@ func TestListOfAllHeldOutSamplesNeverHasOtherLabels(t *testing.T) {
 	} {
 		checkClasses(t, c.path, storage.Options{Split: c.split}, classResult{4, c.want, false})
 	}
+	// A list that omits samples is accepted, even if it has every class of the split.
+	checkClasses(t, "{val/cat/0.jpg,val/dog/0.jpg}", storage.Options{}, classResult{2, "cat=0 dog=1", false})
 }
 
 func TestSplitsOfListedDatasetsAreNoClasses(t *testing.T) {
