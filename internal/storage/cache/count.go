@@ -116,7 +116,8 @@ func (s *scan) widenTypes(ctx context.Context) error {
 		s.types = decode.Merge(s.types, c.types, decode.MergerOf(s.parts[s.ranges[i].first].Part), s.meta.Chunks[i].Name)
 	}
 	if len(s.types) == 0 && s.meta.Bad > 0 {
-		return fault.Optionf("dataset %s has no rows, because all %d were skipped as bad; to see the first error, set Options.SkipBad to 0", s.path, s.meta.Bad)
+		return fault.Optionf("dataset %s has no rows, because all %d rows were skipped as bad; "+
+			"to see the first error, set Options.SkipBad to 0", s.path, s.meta.Bad)
 	} else if len(s.types) == 0 {
 		return fmt.Errorf("dataset %s has no rows", s.path)
 	}

@@ -75,7 +75,7 @@ type Found struct {
 	Card CardSettings
 	// Choice settles the doubts that arise when the files are read.
 	Choice format.Choice
-	// Doubts contains the error for each doubt that would refuse the files. It is set only if Options.Verifying is.
+	// Doubts contains the error for each doubt that would make opening the dataset fail. It is set only if Options.Verifying is.
 	Doubts []error
 }
 

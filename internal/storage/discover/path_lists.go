@@ -6,6 +6,8 @@ package discover
 import (
 	"cmp"
 	"context"
+	"errors"
+	"io/fs"
 	"maps"
 	"path/filepath"
 	"slices"
@@ -108,27 +110,27 @@ func warnAboutListedDatasets(notes note.Sink, classes map[string]class) {
 		"if the outer directories are the classes, open their parent, or a quoted pattern such as 'parent/{cat,dog}'", classNames(classes)[0])
 }
 
-// checkLabelsOfList returns an error if the path lists all samples of a held-out directory, and gives them other labels
-// than that directory has. The user may have chosen these classes in every split. But a shell may also have expanded
-// val/*, which must have the class numbers of the whole training split.
+// checkLabelsOfList returns an error if the path is a list that covers every class of a held-out directory, and its labels
+// differ from those of the directory. The user may have chosen these classes in every split. But the list may also be
+// the expansion of val/*, which must have the class numbers of the whole training split.
 func (s *search) checkLabelsOfList(ctx context.Context, d *Found) error {
 	dir := cmp.Or(s.base, ".")
-	if !source.IsList(s.path) || s.Split == EveryFile || len(d.Classes) == 0 || len(listableElement(dir, "/").trainingNames()) == 0 {
+	isListInSplit := source.IsList(s.pattern) && len(listableElement(dir, "/").trainingNames()) > 0
+	if !isListInSplit || s.Split == EveryFile || len(d.Classes) == 0 || !s.readsLabels() {
 		return nil
 	}
-	whole, err := Find(ctx, dir, Options{Format: s.Format, Unread: func(string) {}, Verifying: true})
-	if fault.IsStorageFailure(err) {
+	whole, err := Find(ctx, dir, Options{Format: s.Format, SkipBad: s.SkipBad, Unread: func(string) {}, Verifying: true})
+	if fault.IsStorageFailure(err) && !errors.Is(err, fs.ErrPermission) {
 		return err
-	} else if err != nil || whole.Format != d.Format { // the list is not an expansion of this directory
+	} else if err != nil || whole.Format != d.Format { // the directory cannot be opened in place of the list
 		return nil
 	}
-	samples := d.Format.RowFiles(whole.Files)
-	listed := classSets{selected: outermostDirs(samples)}
-	hasSameClasses := maps.Equal(listed.selected, outermostDirs(d.Format.RowFiles(d.Files))) // not so in a list of datasets
-	if len(samples) != len(d.Format.RowFiles(d.Files)) || !hasSameClasses || listed.haveSameLabels(d.Classes, whole.Classes) {
+	listed := classSets{selected: outermostDirs(d.Format.RowFiles(d.Files))}
+	hasEveryClass := maps.Equal(listed.selected, outermostDirs(d.Format.RowFiles(whole.Files)))
+	if !hasEveryClass || listed.haveSameLabels(d.Classes, whole.Classes) {
 		return nil
 	}
-	return fault.Optionf("shards: %s: the labels are ambiguous, because these are all samples of %s, but the training split has other classes; "+
-		`to use the class numbers of the whole training split, open %[2]s instead; to number only the listed classes, set Options.Split to "*"`,
+	return fault.Optionf("shards: %s: the labels are ambiguous, because the list has every class of %s, but another split has other classes; "+
+		`to use the same class numbers in all splits, open %[2]s instead; to number only the listed classes, set Options.Split to "*"`,
 		redact.Path(s.path), redact.Path(dir))
 }

@@ -46,7 +46,7 @@ func (s *search) checkUnlabeled(d *Found, found classSets) {
 	if areFew && len(d.Classes) > 1 && !found.hasUnlabeledDir {
 		d.Files, s.unread = labeled, slices.Concat(s.unread, source.Sorted(found.unlabeled))
 		s.Notes.Correct(correction.StrayFile)
-	} else if s.Columns == nil || slices.Contains(s.Columns, "label") {
+	} else if s.readsLabels() {
 		advice := "to read all samples without labels, omit label from Options.Columns"
 		if !format.IsSmallMinority(len(labeled), len(d.Files)) {
 			advice = s.advisePattern("the samples with a class", labeled, "move the others away") + "; " + advice
@@ -58,3 +58,6 @@ func (s *search) checkUnlabeled(d *Found, found classSets) {
 		})
 	}
 }
+
+// readsLabels reports whether the selected columns include the class of each sample.
+func (o Options) readsLabels() bool { return o.Columns == nil || slices.Contains(o.Columns, "label") }

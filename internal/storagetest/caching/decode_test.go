@@ -489,7 +489,7 @@ func TestErrorSaysThatAllRowsWereSkipped(t *testing.T) {
 	dir := storagetest.WriteFiles(t, t.TempDir(), map[string]string{"a.jsonl": "{\"id\":\n{\"id\":\n"})
 	opts := storagetest.QuietOptions(t, storage.Options{SkipBad: 5})
 	for range 2 {
-		if _, err := storage.Open(dir, opts); err == nil || !strings.Contains(err.Error(), "has no rows, because all 2 were skipped") {
+		if _, err := storage.Open(dir, opts); err == nil || !strings.Contains(err.Error(), "has no rows, because all 2 rows were skipped") {
 			t.Errorf("got %v, want an error about 2 skipped rows", err)
 		}
 	}

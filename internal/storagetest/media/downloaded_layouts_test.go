@@ -122,16 +122,17 @@ func TestListsOfPathsFindTheirClasses(t *testing.T) {
 
 // A shell expands val/* to a list. If val lacks a class, the list alone would number the other classes differently
 // than the training split does.
-func TestListOfAllHeldOutSamplesNeverHasOtherLabels(t *testing.T) {
+func TestListOfAllHeldOutClassesNeverHasOtherLabels(t *testing.T) {
+	const advice = "to use the same class numbers in all splits, open "
 	dir := storagetest.InDirectory(t, storagetest.Photos("train/ant", "train/cat", "train/dog", "train/owl",
 		"val/cat", "val/dog", "test/ant", "test/cat", "valid/cat", "valid/dog", "valid/owl"))
 	for workingDir, lists := range map[string][]string{
-		".":   {"{val/cat,val/dog}", "{val/cat/,val/dog/}", "{val/cat/0.jpg,val/cat/1.jpg,val/dog/0.jpg,val/dog/1.jpg}"},
+		".":   {"{val/cat,val/dog}", "{val/cat/,val/dog/}", "val/{cat,dog}", "{val/cat/0.jpg,val/dog/1.jpg}"},
 		"val": {"{cat,dog}"},
 	} {
 		t.Chdir(filepath.Join(dir, workingDir))
 		for _, list := range lists {
-			classError(t, list, storage.Options{}, "to use the class numbers of the whole training split, open ")
+			classError(t, list, storage.Options{}, advice)
 		}
 	}
 	t.Chdir(dir)
@@ -140,14 +141,18 @@ func TestListOfAllHeldOutSamplesNeverHasOtherLabels(t *testing.T) {
 	}{
 		{"val/", "", "cat=1 dog=2"},
 		{"{val/cat,val/dog}", "*", "cat=0 dog=1"},
-		{"val/{cat,dog}", "", "cat=0 dog=1"},
 		{"{valid/cat,valid/dog}", "", "cat=0 dog=1"}, // a choice among the classes
 		{"{test/ant,test/cat}", "", "ant=0 cat=1"},   // both meanings agree
 	} {
 		checkClasses(t, c.path, storage.Options{Split: c.split}, classResult{4, c.want, false})
 	}
-	// A list that omits samples is accepted, even if it has every class of the split.
-	checkClasses(t, "{val/cat/0.jpg,val/dog/0.jpg}", storage.Options{}, classResult{2, "cat=0 dog=1", false})
+	checkClasses(t, "{val/cat,val/dog}", storage.Options{Columns: []string{"image"}}, classResult{4, "", false})
+	if err := os.Symlink("absent.jpg", "val/cat/broken.jpg"); err == nil {
+		classError(t, "{val/cat,val/dog}", storage.Options{SkipBad: 1}, advice)
+	}
+	if os.Geteuid() > 0 && os.Mkdir("test/private", 0) == nil { // a directory that the list omits need not be readable
+		checkClasses(t, "{test/ant,test/cat}", storage.Options{}, classResult{4, "ant=0 cat=1", false})
+	}
 }
 
 func TestSplitsOfListedDatasetsAreNoClasses(t *testing.T) {
