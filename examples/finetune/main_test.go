@@ -85,7 +85,7 @@ func TestFinetunedModelClassifiesImages(t *testing.T) {
 		t.Errorf("the program printed %q (error %v), want an accuracy of 100 %%", text, err)
 	}
 
-	t.Run("PyTorch", func(t *testing.T) { runPyTorch(t, loadInPyTorch+classifyInPyTorch) })
+	t.Run("PyTorch", func(t *testing.T) { runPyTorch(t, loadInPyTorch+classifyInPyTorch, validationFiles(t, "photos")...) })
 
 	// Training starts from the pretrained weights, so the first layer stays correlated with them. Independent random
 	// weights would have a cosine similarity near 0.
