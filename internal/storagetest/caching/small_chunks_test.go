@@ -144,8 +144,10 @@ func TestSeparateSmallChunksShareTheirSchema(t *testing.T) {
 		t.Fatal(err)
 	}
 	table := storagetest.MustOpen(t, index, opts)
+	// Background work would change the size of the heap. So the rows are read backwards, which prevents prefetching, and
+	// the last file stays unread, which prevents mapping all chunks as one table.
 	heapAfterRows := func(first, end int) int64 {
-		for row := first; row < end; row++ {
+		for row := end - 1; row >= first; row-- {
 			want := int64(row)
 			if row == withNull {
 				want = -1
@@ -161,7 +163,7 @@ func TestSeparateSmallChunksShareTheirSchema(t *testing.T) {
 		return int64(stats.HeapAlloc)
 	}
 	before := heapAfterRows(0, 1)
-	perColumn := (heapAfterRows(1, numFiles) - before) / numFiles / numColumns
+	perColumn := (heapAfterRows(1, numFiles-1) - before) / (numFiles - 2) / numColumns
 	t.Logf("%d bytes per column", perColumn)
 	if perColumn > 500 {
 		t.Errorf("each column of each file takes %d bytes, want at most 500", perColumn)
