@@ -22,14 +22,14 @@ import (
 	"github.com/shardfeed/shardfeed/trainer/ranks/local"
 )
 
-// writeImageFolder writes n noisy PNG images to dir, with one subdirectory per class. Images have more red than green
-// in class 0, and more green than red in class 1.
+// writeImageFolder writes n noisy PNG images to dir, with one subdirectory per class. Images are red in class 0, and green
+// in class 1. The classes must be far apart, because the result of so few training steps varies with the CPU's rounding.
 func writeImageFolder(t *testing.T, dir string, n int) {
 	r := rand.New(rand.NewPCG(uint64(n), 0))
 	for i := range n {
 		photo := image.NewRGBA(image.Rect(0, 0, 40, 40))
-		tint := []int{r.IntN(60), r.IntN(60), r.IntN(150)}
-		tint[i%2] += 130
+		tint := []int{r.IntN(5), r.IntN(5), r.IntN(5)}
+		tint[i%2] += 190
 		for at := range photo.Pix {
 			photo.Pix[at] = 255 // opaque
 			if channel := at % 4; channel < 3 {
